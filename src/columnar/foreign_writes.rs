@@ -70,6 +70,8 @@ fn note_missing_block(table: Rel, block: BlockNumber) {
     LAST_MISSING_BLOCK.set(Some(MissingBlock { table: table.name_data(), file: table.file(), block }));
 }
 
+// PRIVATE: [wal] Reports a size that makes [`heap_insert` fail](docs/internals/storage.md#code-that-assumes-a-heap).
+// Check: `RelationGetBufferForTuple` reads the last block before it extends the file.
 /// The size to report for a table with this many virtual blocks. `heap_insert` starts at the last block, so for a
 /// writer that one lies beyond the file. To scans, unallocated virtual blocks are empty.
 pub(super) fn guarded_size(table: Rel, virtual_blocks: BlockNumber) -> BlockNumber {
@@ -96,6 +98,8 @@ pub(super) fn expose_locked_row(table: Rel, slot: ColumnarSlot) {
     note_missing_block(table, UNREADABLE_BLOCK);
 }
 
+// PRIVATE: [wal] Recognizes the error for a missing block by its text, and rewrites it.
+// Check: The messages of `mdreadv` and `_mdfd_getseg`.
 /// Explains PostgreSQL's failure to read a [`MissingBlock`]. The original message becomes part of the detail.
 ///
 /// # Safety

@@ -73,6 +73,8 @@ pub unsafe extern "C-unwind" fn record_chunks(root: *mut pg_sys::PlannerInfo, ta
     }
 }
 
+// PRIVATE: [planner] Carries a plan's query in an unused range table entry.
+// Check: `_outRangeTblEntry` sends an RTE_RESULT to parallel workers without its subquery.
 /// Stores the query in a plan that scans chunks. An RTE_RESULT is sent to parallel workers without its subquery.
 ///
 /// # Safety
@@ -105,6 +107,8 @@ fn is_stale(plan: Ref<PlannedStmt>) -> bool {
     values(plan, Note::Table).map(current).ne(values(plan, Note::Checksum))
 }
 
+// PRIVATE: [planner] Replaces a query's stale `plannedstmt` at `ExecutorStart`.
+// Check: What `PortalStart` and `postquel_start` read from the original plan.
 /// Replaces a stale plan. Returns the memory of the new one for [`free_with_query`], or null.
 ///
 /// # Safety

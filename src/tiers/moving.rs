@@ -34,6 +34,8 @@ pub extern "C-unwind" fn orochi_note_objects_main(_argument: Datum) {
             return publication.step();
         }
         // The record must be durable before any object is uploaded.
+        // PRIVATE: [session] Assigns the variable `synchronous_commit` without its hook.
+        // Check: `RecordTransactionCommit`, `SyncRepRequested`.
         // SAFETY: a setting of this process.
         unsafe { pg_sys::synchronous_commit = pg_sys::SyncCommitLevel::SYNCHRONOUS_COMMIT_LOCAL_FLUSH as i32 };
         let statement = "INSERT INTO orochi_internal.object_group (group_id, database, chunk)

@@ -196,6 +196,8 @@ fn log_shard_change(call: pg_sys::FunctionCallInfo) {
             let image = pg_sys::heap_copy_tuple_as_datum(row, table.desc());
             let mut values: [Datum; 4] = [table.oid().into(), xid.into(), (*copies).into(), image];
             let entry = pg_sys::heap_form_tuple(log.rel().desc(), values.as_mut_ptr(), [false; 4].as_mut_ptr());
+            // PRIVATE: [catalog] Inserts into a move's change log with the function for system catalogs.
+            // Check: `CatalogTupleInsert` accepts any heap.
             pg_sys::CatalogTupleInsert(log.rel().raw(), entry);
         }
     }

@@ -50,6 +50,8 @@ pub fn execute_deparsed(
         cached.map_or_else(|| prepared::plan_source(statement, &vec![pg_sys::TEXTOID; parameters.len()]), Ok)?;
     // SAFETY: a new source is complete and unsaved, and lasts as long as the scratch context. Cached ones are not freed while any plan runs.
     unsafe {
+        // PRIVATE: [planner] Changes the `cursor_options` of a completed plan source, to rule out parallel plans.
+        // Check: `BuildCachedPlan`.
         (*source).cursor_options &= !(pg_sys::CURSOR_OPT_PARALLEL_OK as i32);
         if let Some(key) = key.filter(|_| cached.is_none()) {
             evict_plans();

@@ -49,6 +49,8 @@ fn placeholder() -> *mut CachedPlanSource {
     }
 }
 
+// PRIVATE: [session] Removes entries from the table of prepared statements during a query, and keeps each `plansource`.
+// Check: `StorePreparedStatement`, `DropPreparedStatement`.
 #[pg_guard]
 extern "C-unwind" fn hide() {
     for name in NAMES.with_borrow(BTreeSet::clone) {

@@ -17,6 +17,9 @@ use pg_sys::RTEPermissionInfo as Permissions;
 #[cfg(feature = "pg15")]
 use pg_sys::RangeTblEntry as Permissions;
 
+// PRIVATE: [planner] Marks checked tables with `ACL_CONNECT` in `requiredPerms`, until their check is waived in the
+// plan.
+// Check: The readers of `requiredPerms` before `ExecCheckPermissions`.
 /// Marks `requiredPerms`. Tables have no such privilege.
 const ALREADY_CHECKED: AclMode = pg_sys::ACL_CONNECT as AclMode;
 
@@ -46,6 +49,8 @@ pub(super) unsafe fn mark(query: *mut Query, check_as: CheckAs) {
     }
 }
 
+// PRIVATE: [planner] Narrows `insertedCols` and `updatedCols`, which decide what a constraint violation shows.
+// Check: `ExecBuildSlotValueDescription`, `ExecGetUpdatedCols`.
 /// Lets constraint violations show only readable and [`supplied_columns`]. Without that list, no inserted column counts as supplied.
 ///
 /// # Safety

@@ -42,6 +42,8 @@ pub(super) fn suspend_for(query: Ref<pg_sys::Query>) {
     hide();
 }
 
+// PRIVATE: [relcache] Hides rules that the coordinator has applied.
+// Check: `matchLocks`, `equalRuleLocks`.
 /// Sets the number of a table's cached rules, and returns the previous one.
 ///
 /// # Safety

@@ -22,6 +22,8 @@ impl TextQuery {
         let source = as_command(|| prepared::plan_source(statement, &[]))?;
         // SAFETY: the source is complete and unsaved.
         unsafe {
+            // PRIVATE: [planner] Changes the `cursor_options` of a completed plan source, to rule out parallel plans.
+            // Check: `BuildCachedPlan`.
             (*source).cursor_options &= !(pg_sys::CURSOR_OPT_PARALLEL_OK as c_int);
             pg_sys::SaveCachedPlan(source);
         }

@@ -29,6 +29,8 @@ pub fn set_minimum(depth: u32) -> u32 {
     MINIMUM.replace(depth)
 }
 
+// PRIVATE: [executor] Raises `pg_trigger_depth()` through a stand-in trigger with a partial `EState`.
+// Check: The fields that `ExecBSTruncateTriggers` and `TriggerEnabled` read.
 pub fn at_minimum(mut body: &dyn Fn()) {
     if current() >= MINIMUM.get() {
         return body();

@@ -28,6 +28,9 @@ pub fn without<T>(body: impl FnOnce() -> T) -> T {
     body()
 }
 
+// PRIVATE: [relcache] Takes a nonzero `InterruptHoldoffCount` for the page lock of a unique check. A wrong guess loses
+// rows.
+// Check: `_bt_check_unique`, `LWLockAcquire`; scans that begin while interrupts are held.
 /// Call when a scan of any index of a columnar table begins.
 #[inline]
 pub fn before_scan(table: Rel) {
@@ -38,6 +41,8 @@ pub fn before_scan(table: Rel) {
     }
 }
 
+// PRIVATE: [relcache] Infers which index is scanned from `rd_refcnt`. A wrong guess loses rows.
+// Check: `index_beginscan` takes its reference before it calls `table_index_fetch_begin`.
 /// PostgreSQL does not say which index is scanned, so this completes all that can be.
 fn complete_scanned(table: Rel) {
     // Until an index is locked, only its catalog data is read.

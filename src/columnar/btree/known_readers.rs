@@ -54,6 +54,8 @@ pub fn other_references(index: Rel) -> usize {
     index.reference_count().saturating_sub(count(Reader::Reference(index.oid().to_u32())))
 }
 
+// PRIVATE: [executor] Recognizes the pre-check of ON CONFLICT by the current memory context.
+// Check: `ExecCheckIndexConstraints` scans in the query's context.
 /// Whether the executor of an upsert is the caller. The functions and triggers that it calls run in other memory contexts.
 pub fn is_upsert_executor() -> bool {
     count(Reader::Upsert(Context::current().raw().addr())) > 0

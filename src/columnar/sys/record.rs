@@ -75,6 +75,8 @@ pub fn log_omitted_truncate(tables: &[Oid]) {
     }
 }
 
+// PRIVATE: [wal] Assembles logical messages. A custom resource manager would make recovery depend on Orochi.
+// Check: `LogLogicalMessage`, `logicalmsg_decode`.
 fn insert(kind: u8, body: &[&[u8]]) {
     let sizes =
         [MAGIC.len() + VERSION.len(), 1 + body.iter().map(|part| part.len()).sum::<usize>()].map(usize::to_ne_bytes);

@@ -25,6 +25,8 @@ pub unsafe extern "C-unwind" fn hash_policies(root: *mut PlannerInfo, rel: *mut 
     }
 }
 
+// PRIVATE: [planner] Narrows an `AlternativeSubPlan` in place, and resets its clause's cached cost.
+// Check: `fix_alternative_subplan`, `cost_qual_eval_walker`.
 /// Commits a relation's quals to their hashed subplans where those are cheaper for the rows that pass the other quals.
 pub fn choose_hashed(root: Planner, rel: PlannerRel) {
     let (open, others): (Vec<_>, Vec<_>) =

@@ -67,6 +67,9 @@ fn check_bitmap(table: Rel, node: ExecNode) {
     }
 }
 
+// PRIVATE: [executor] Tells the slot of PostgreSQL's index or bitmap scan to decode only the columns in that node's
+// expressions.
+// Check: Other readers of the slot: `ExecAssignScanProjectionInfo`, `IndexRecheck`, `BitmapHeapRecheck`.
 /// False unless the table is columnar. Without `rechecks`, no column is decoded.
 ///
 /// # Safety

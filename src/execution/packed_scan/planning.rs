@@ -87,6 +87,8 @@ pub unsafe extern "C-unwind" fn restrict_paths(table: Oid, rel: *mut pg_sys::Rel
             INDEXES_SEEN.set(INDEXES_SEEN.get() + 1);
             (info.amcanparallel, info.amcanmarkpos, info.amhasgetbitmap) = (false, false, false);
             // The planner then takes a column's range from the statistics instead of probing the B-tree.
+            // PRIVATE: [planner] Marks a real index as `hypothetical`.
+            // Check: The readers of that flag, such as `get_actual_variable_range`.
             info.hypothetical = true;
             for (column, attribute) in index.rel().descriptor().attributes().iter().enumerate() {
                 // A `name` is stored without its padding.

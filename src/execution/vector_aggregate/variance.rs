@@ -9,6 +9,8 @@ use orochi_kernels::aggregate::VarianceSums;
 /// Bits of a numeric's header that only NaN and infinities have.
 const SPECIAL: u16 = 0xc000;
 
+// PRIVATE: [executor] Reproduces the arithmetic and rounding of a static function.
+// Check: `numeric_stddev_internal`.
 /// Reproduces `numeric_stddev_internal`, which is private to numeric.c.
 pub fn numeric(spread: &VarianceSums) -> Datum {
     let header =

@@ -22,6 +22,9 @@ struct Action {
 pub struct Actions(HashMap<*mut ExprState, Action>);
 
 impl Actions {
+    // PRIVATE: [executor] Wraps the `evalfunc` of each MERGE action's projection.
+    // Check: `ExecMergeMatched`, `ExecMergeNotMatched`; `ExecInterpExprStillValid` replaces the function on its first
+    // call.
     /// Wraps the projections of a MERGE's actions. `column` is the time column of the hypertable.
     ///
     /// # Safety

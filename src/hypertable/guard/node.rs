@@ -123,6 +123,8 @@ fn is_unobserved(statement: Ref<ModifyTableState>) -> bool {
         && !statement.root_target().open_table().has_before_row_triggers()
 }
 
+// PRIVATE: [executor] Finds the ModifyTable node that contains an `EPQState`.
+// Check: The callers of `EvalPlanQualInit`.
 /// The guard that is bound to the statement. During an EvalPlanQual recheck, `node` is an unbound copy of it.
 ///
 /// # Safety

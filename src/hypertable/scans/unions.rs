@@ -7,6 +7,8 @@ use crate::partitioning::parts;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{NodeTag, PlannerInfo, RelOptInfo};
 
+// PRIVATE: [planner] Hides an ordered Append below a projection that leaves no plan node.
+// Check: `accumulate_append_subpath`, `create_projection_plan`.
 /// Puts a projection above each ordered Append, which prevents the flattening and leaves no node in the plan.
 ///
 /// # Safety

@@ -45,6 +45,9 @@ pub extern "C-unwind" fn before_lookup(schema: Oid) {
         }
         let Some(open) = OpenRel::try_table(table, LockMode::AccessShare) else { continue };
         if open.rel().is_partitioned() {
+            // PRIVATE: [relcache] In another extension's apply worker, gives hypertables and sharded tables an
+            // `rd_tableam` whose callbacks raise an error.
+            // Check: Code that tests `rd_tableam` of a partitioned table: `table_slot_callbacks`, `get_relation_info`.
             // SAFETY: the entry is open, and belongs to this process. PostgreSQL never frees a routine.
             unsafe { (*open.rel().raw()).rd_tableam = &*ROUTINE };
         }

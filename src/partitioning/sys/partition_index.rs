@@ -134,6 +134,8 @@ unsafe fn statement(index: Oid, part: Oid) -> *mut IndexStmt {
     })
 }
 
+// PRIVATE: [catalog] Sets `indisvalid` of a partitioned index that is built concurrently.
+// Check: `validatePartitionedIndex`.
 /// Marks an index as valid or invalid. It can be valid only if each partition has a valid one.
 pub fn set_valid(index: Oid, is_valid: bool) -> Result<(), OrochiError> {
     if is_valid {
@@ -165,6 +167,8 @@ pub fn set_valid(index: Oid, is_valid: bool) -> Result<(), OrochiError> {
     Ok(())
 }
 
+// PRIVATE: [catalog] Sets `indisvalid` of one index without any check.
+// Check: `index_set_state_flags`.
 /// Sets `indisvalid` of one index without any check, unless the index has been dropped.
 pub fn mark_valid(table: Oid, index: Oid, is_valid: bool) {
     let open = OpenRel::table(table, LockMode::ShareUpdateExclusive);

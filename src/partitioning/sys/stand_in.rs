@@ -42,6 +42,8 @@ impl Files {
 pub struct StandIn(Oid);
 
 impl StandIn {
+    // PRIVATE: [catalog] Gives a table's files to another table.
+    // Check: `swap_relation_files`.
     /// Takes over the rows of an exclusively locked table, and leaves it empty. The error for a table in use names `function`.
     pub fn take_rows(table: Oid, function: &CStr) -> Self {
         // SAFETY: both tables are open, unused and locked exclusively. Their files and cache entries are swapped as in CLUSTER.
@@ -94,6 +96,8 @@ pub fn drop_table(table: Oid) {
     }
 }
 
+// PRIVATE: [catalog] Gives a table's missing values to the table that takes its files.
+// Check: `StoreAttrMissingVal`, `RelationClearMissing`.
 /// Copies `attmissingval`, which supplies the value for rows that predate ADD COLUMN.
 ///
 /// # Safety

@@ -17,6 +17,8 @@ fn point(clause: Ref<RestrictInfo>, points: PlannerRel) -> Option<(NodeRef, Stra
         .map(|(operand, strategy, _)| (operand, strategy))
 }
 
+// PRIVATE: [planner] Overwrites the cached selectivities of join clauses.
+// Check: `clause_selectivity_ext`.
 /// Sets the cached selectivities of such pairs of clauses.
 pub fn correct(root: Planner, relations: &[PlannerRel]) {
     for &intervals in relations.iter().filter(|rel| !rel.joininfo.is_null() && rel.rows > 9.0 * OVERLAP) {

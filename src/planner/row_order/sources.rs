@@ -34,6 +34,8 @@ pub struct Input {
 #[derive(Default)]
 pub struct Sources(BTreeMap<*mut Query, Order>);
 
+// PRIVATE: [planner] Marks a query with the `querySource` value `QSRC_PARSER`.
+// Check: `QuerySource`; PostgreSQL does not use that value.
 /// Declares that a rewrite has added a query's ORDER BY for its own purposes. PostgreSQL no longer uses this mark, and copies it.
 pub fn mark_unordered(query: Ref<Query>) {
     set!(query, querySource = QSRC_PARSER);

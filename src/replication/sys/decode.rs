@@ -36,6 +36,8 @@ thread_local! {
     static OMISSIONS: RefCell<VecDeque<(TransactionId, XLogRecPtr, HashSet<Oid>)>> = const { RefCell::new(VecDeque::new()) };
 }
 
+// PRIVATE: [wal] Wraps three decoders in `RmgrTable`.
+// Check: `LogicalDecodingProcessRecord`.
 /// Once, in `_PG_init`.
 pub fn install() {
     let wrap = |manager| {
@@ -46,6 +48,8 @@ pub fn install() {
     PREVIOUS.get_or_init(|| [RM_HEAP_ID, RM_HEAP2_ID, RM_LOGICALMSG_ID].map(wrap));
 }
 
+// PRIVATE: [wal] Replaces a plugin's origin filter while an unpublished record is decoded.
+// Check: `FilterByOrigin`.
 unsafe extern "C-unwind" fn decode(context: *mut LogicalDecodingContext, buffer: *mut pg_sys::XLogRecordBuffer) {
     // SAFETY: the buffer describes the reader's current record, of which the reader has a private copy.
     unsafe {
@@ -83,6 +87,8 @@ unsafe fn main_data(wal: &DecodedXLogRecord) -> &[u8] {
     unsafe { std::slice::from_raw_parts(wal.main_data.cast(), wal.main_data_len as usize) }
 }
 
+// PRIVATE: [wal] Queues row changes in the reorder buffer for Orochi's logical messages.
+// Check: `logicalmsg_decode`.
 /// Makes the checks of `logicalmsg_decode`, and queues the change.
 #[pg_guard]
 unsafe extern "C-unwind" fn decode_own(context: *mut LogicalDecodingContext, wal: &DecodedXLogRecord) {
@@ -129,6 +135,8 @@ fn unknown_format(lsn: XLogRecPtr) -> OrochiError {
     }
 }
 
+// PRIVATE: [wal] Removes tables from the reader's copy of a TRUNCATE record.
+// Check: `DecodeTruncate`.
 /// # Safety
 /// `wal` must be a private copy of a TRUNCATE record.
 unsafe fn omit_tables(wal: &DecodedXLogRecord) {

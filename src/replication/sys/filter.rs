@@ -24,6 +24,8 @@ pub fn set_rule(rule: Rule) {
     RULE.get_or_init(|| rule);
 }
 
+// PRIVATE: [wal] Wraps the reorder buffer's callbacks.
+// Check: `ReorderBufferProcessTXN`.
 /// Raises nothing.
 ///
 /// # Safety
@@ -91,6 +93,8 @@ unsafe extern "C-unwind" fn on_truncate<const STREAMED: usize>(
     }
 }
 
+// PRIVATE: [wal] Closes the references that pgoutput leaks.
+// Check: `get_rel_sync_entry` keeps no pointer to a relation.
 /// pgoutput leaves the tables that it looks up open until the decoded transaction ends. If that transaction then partitions
 /// one in place, the relation cache would rebuild an open entry with another kind, which it assumes never happens.
 ///

@@ -36,6 +36,8 @@ fn is_all_visible(heap: Rel, block: pg_sys::BlockNumber) -> bool {
     }
 }
 
+// PRIVATE: [relcache] Sets a heap's `smgr_targblock`, to choose the page for the next insertions.
+// Check: `RelationGetBufferForTuple`.
 /// Makes a page this backend's target for insertions.
 pub fn prefer(heap: Rel, block: pg_sys::BlockNumber) {
     // SAFETY: the relation is open, and an insertion skips a target without free space.

@@ -11,6 +11,8 @@ pub use pg_sys::{LockTupleMode, LockWaitPolicy, TM_FailureData, TM_Result};
 
 /// Inserts a tuple, which logical decoding skips. With a token, the insertion is speculative.
 pub fn insert(storage: Rel, tuple: StorageTuple<'_>, cid: Cid, token: Option<u32>) -> Tid {
+    // PRIVATE: [layout] Copies the offset number that marks a speculative token in `t_ctid`.
+    // Check: `SpecTokenOffsetNumber`.
     const SPEC_TOKEN_OFFSET: u16 = 0xfffe;
     let (tuple, mut options) = (tuple.raw(), pg_sys::HEAP_INSERT_NO_LOGICAL);
     // SAFETY: the relation is open, and the tuple is well-formed and borrowed exclusively. The token is stored as by `HeapTupleHeaderSetSpeculativeToken`.
@@ -59,6 +61,9 @@ struct WithoutKeyColumns<'r> {
     saved: *mut pg_sys::Bitmapset,
 }
 
+// PRIVATE: [relcache] Hides the storage relation's key columns in `rd_keyattr`, to get the row lock that the table's
+// key requires.
+// Check: `heap_update`, `RelationGetIndexAttrBitmap`.
 impl<'r> WithoutKeyColumns<'r> {
     fn new(storage: Rel<'r>) -> Self {
         // SAFETY: RelationGetIndexAttrBitmap fills the cached bitmaps of an open relation and returns a copy;

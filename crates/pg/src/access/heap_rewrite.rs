@@ -121,6 +121,9 @@ pub struct Target {
 }
 
 impl Target {
+    // PRIVATE: [catalog] Lowers a new table's `relfrozenxid` and `relminmxid`, and fills it with another table's row
+    // versions.
+    // Check: `copy_table_data`, `rewrite_heap_tuple`.
     /// Begins, or resumes after [`Self::end`].
     pub fn begin(source: &Source, table: OpenRel) -> Self {
         let Limits { oldest, freeze, multi } = source.limits;

@@ -24,6 +24,8 @@ pub fn set_bits(
     set_from(storage, tid, OVERHEAD, pieces, is_allowed)
 }
 
+// PRIVATE: [wal] Freezes a tuple by setting the bits in its header.
+// Check: `heap_prepare_freeze_tuple`, `HeapTupleHeaderXminFrozen`.
 /// Freezes a tuple, so that it outlives a rollback.
 pub fn freeze(storage: Rel, tid: Tid) -> Result<(), OrochiError> {
     let flags = std::mem::offset_of!(pg_sys::HeapTupleHeaderData, t_infomask);
@@ -59,6 +61,9 @@ fn set_from(
     }
 }
 
+// PRIVATE: [speed] Changes a heap tuple in place, and assembles a generic WAL record.
+// Without it: Estimated: up to 3x for a bulk DELETE.
+// Check: `applyPageRedo`.
 /// # Safety
 /// The page must be locked exclusively, and contain the pieces at their offsets from `start`.
 unsafe fn write(storage: Rel, page: &Page, start: usize, pieces: &[(usize, &[u8])]) {

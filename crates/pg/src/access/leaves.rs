@@ -228,6 +228,9 @@ enum Next {
     None,
 }
 
+// PRIVATE: [speed] Descends a storage index and reads its leaves without nbtree.
+// Without it: No separate figure for reads.
+// Check: `_bt_moveright`, `_bt_readpage`.
 impl<'r> Leaves<'r> {
     /// The caller must hold a snapshot, which prevents the recycling of pages during the scan.
     pub fn new(index: Rel<'r>, range: KeyRange) -> Self {

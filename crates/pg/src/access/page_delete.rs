@@ -59,6 +59,9 @@ unsafe fn find(page: &Page, tids: &[Tid], wanted: impl Fn(usize, View<'_>) -> bo
     found
 }
 
+// PRIVATE: [speed] Deletes a page's tuples at once, by writing their headers.
+// Without it: 1.25x for compaction.
+// Check: `heap_delete`.
 /// Writes the transaction into the tuples as heap_delete does.
 ///
 /// # Safety

@@ -24,6 +24,8 @@ pub struct RawInsert {
 }
 
 impl RawInsert {
+    // PRIVATE: [executor] Inserts index entries with an executor state that has no range table.
+    // Check: `ExecOpenIndices`, `ExecInsertIndexTuples`.
     /// `table` must be an ordinary table or materialized view that is locked for writing.
     pub fn begin(table: OpenRel) -> Self {
         let kind = crate::catalog::relation_kind(table.rel().oid());

@@ -367,6 +367,8 @@ impl<'r> Rel<'r> {
         unsafe { self.data().rd_index.as_ref() }.is_some_and(|index| index.indisunique || index.indisexclusion)
     }
 
+    // PRIVATE: [relcache] Reads `rd_indexlist` directly while it is valid.
+    // Check: `RelationGetIndexList`.
     /// OIDs of the relation's indexes.
     pub fn index_oids(self) -> Vec<pg_sys::Oid> {
         // SAFETY: the cached list is valid while `rd_indexvalid` is set. `RelationGetIndexList` returns a copy that the caller owns.

@@ -144,6 +144,8 @@ pub fn initialize(sequence: Oid, state: State) {
     }
 }
 
+// PRIVATE: [wal] Writes a sequence's page.
+// Check: `nextval_internal`, `fill_seq_with_data`.
 /// Returns the previous state.
 fn update_fork(sequence: Oid, fork: ForkNumber::Type, change: impl FnOnce(State) -> Option<State>) -> State {
     let open = OpenRel::table(sequence, LockMode::NoLock);

@@ -8,6 +8,8 @@ use super::page::Page;
 use crate::access::tid::Tid;
 use crate::{Rel, pg_sys};
 
+// PRIVATE: [wal] Confirms a speculative insertion with a record that is not decoded.
+// Check: `heap_finish_speculative`.
 /// Confirms a tuple that this transaction has inserted speculatively.
 pub fn confirm(table: Rel, place: Tid) {
     let (block, offset) = place.parts();

@@ -60,6 +60,8 @@ fn ready(storage: Rel) -> Vec<State> {
     states
 }
 
+// PRIVATE: [relcache] Refreshes `indisready` and `indisvalid` in a storage index's `rd_index`.
+// Check: `RelationReloadIndexInfo`.
 /// Opens an index and refreshes its cached flags, which VACUUM and REINDEX read.
 fn open_as(state: State, lock: LockMode) -> OpenRel {
     let index = OpenRel::index(state.oid, lock);

@@ -219,6 +219,8 @@ unsafe fn string(text: *const c_char) -> String {
     unsafe { CStr::from_ptr(text) }.to_string_lossy().into_owned()
 }
 
+// PRIVATE: [catalog] Sets `attidentity` of a column.
+// Check: `ATExecAddIdentity`, `ATExecDropIdentity`.
 /// Sets `attidentity` of a column whose table is locked exclusively. The change is visible to the next command.
 pub fn set_identity(table: Oid, column: pg_sys::AttrNumber, identity: c_char) {
     let catalog = OpenRel::table(pg_sys::AttributeRelationId, LockMode::RowExclusive);

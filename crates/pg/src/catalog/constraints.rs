@@ -112,6 +112,8 @@ pub fn set_validated(constraint: Oid, is_validated: bool) {
     crate::server::next_command();
 }
 
+// PRIVATE: [catalog] Sets `convalidated` and `connoinherit`.
+// Check: `ATExecValidateConstraint`.
 /// Changes fixed-size columns of a constraint, if it exists. Its table must be locked against other DDL.
 pub fn update(constraint: Oid, change: impl FnOnce(&mut headers::FormData_pg_constraint)) {
     let catalog = OpenRel::table(CATALOG.into(), LockMode::RowExclusive);

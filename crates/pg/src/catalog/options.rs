@@ -67,6 +67,8 @@ pub fn statistics_target(table: Oid, column: AttrNumber) -> Option<i16> {
     }
 }
 
+// PRIVATE: [catalog] Sets the storage parameters of an index.
+// Check: `ATExecSetRelOptions`.
 /// Sets or resets storage parameters of one index, which may be partitioned. Checks no privileges.
 pub fn alter_index(index: Oid, changes: NodeList, is_reset: bool) {
     let (open, changes) = (OpenRel::index(index, LockMode::AccessExclusive), changes.raw_of::<DefElem>());

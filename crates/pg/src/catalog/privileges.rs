@@ -54,6 +54,8 @@ unsafe fn members(privileges: *const pg_sys::Acl) -> (c_int, *mut Oid) {
     (count, members)
 }
 
+// PRIVATE: [catalog] Sets a relation's privileges and row security flags.
+// Check: `ExecGrant_Relation`, `ATExecSetRowSecurity`.
 /// Copies the owner, privileges and row security flags of a relation, but not its column privileges. If the source has row security
 /// and the target cannot, as a foreign table, only the owner gets access.
 pub fn copy(from: Oid, to: Oid) {

@@ -17,6 +17,9 @@ pub unsafe fn entry(cache: i32, key: Oid, number: pg_sys::AttrNumber) -> pg_sys:
     unsafe { pg_sys::SearchSysCacheCopy(cache, key.into(), number.into(), zero, zero) }
 }
 
+// PRIVATE: [catalog] `change_row` updates the fixed part of any catalog row. It takes no tuple lock, and relies on its
+// caller's relation lock.
+// Check: `check_lock_if_inplace_updateable_rel`.
 /// Changes the fixed part of a catalog's row.
 ///
 /// # Safety

@@ -51,6 +51,8 @@ impl Row {
         Some(self.fields().into_iter().map(value).collect())
     }
 
+    // PRIVATE: [catalog] Stores another node's statistics.
+    // Check: `update_attstats`, `statext_store`.
     /// Inserts, replaces or deletes the row.
     ///
     /// # Safety

@@ -24,6 +24,8 @@ guarded! {
 /// Invariant: parse analysis has verified that the index can back the constraint.
 pub struct IndexConstraint(Ref<IndexStmt>);
 
+// PRIVATE: [catalog] Repeats the steps of ADD CONSTRAINT ... USING INDEX for a partitioned index and its partitions.
+// Check: `ATExecAddIndexConstraint`, `ConstraintSetParentConstraint`.
 impl IndexConstraint {
     /// The constraints that a statement adds to a locked table. Modifies the statement.
     pub fn analyze(table: Oid, statement: Ref<AlterTableStmt>, text: &CStr) -> Vec<Self> {

@@ -38,6 +38,9 @@ impl Progress {
     }
 }
 
+// PRIVATE: [session] Reads this backend's progress phase, to tell when ANALYZE asks for the sizes of a table's
+// children.
+// Check: `do_analyze_rel` reports the phase before it calls `acquire_inherited_sample_rows`.
 /// Whether ANALYZE is sampling the partitions or children of a table. Always false without `track_activities`.
 pub fn is_sampling_children() -> bool {
     // SAFETY: the entry is null or stays mapped, and only this process writes to it.

@@ -5,6 +5,8 @@ use std::ffi::{c_char, c_int};
 
 pub use crate::ffi::headers::CopyFromStateData as CopyState;
 
+// PRIVATE: [executor] Reads and sets COPY's line and defaults, after a run-time check of the layout.
+// Check: `BeginCopyFrom`, `CopyFromErrorCallback`.
 impl CopyState {
     /// Calls `report` while the state describes the current line by its number only.
     ///

@@ -16,6 +16,8 @@ pub unsafe fn set_slot_ops(node: *mut pg_sys::CustomScanState, ops: *const pg_sy
     }
 }
 
+// PRIVATE: [executor] On PostgreSQL 15, replaces a custom scan's slot and compiles its expressions again.
+// Check: `ExecInitCustomScan`.
 /// The same, to be called when the node begins. PostgreSQL 15 has by then prepared the node for a virtual slot, and
 /// its expressions are compiled again.
 ///

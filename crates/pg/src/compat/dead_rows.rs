@@ -2,6 +2,8 @@
 
 use crate::pg_sys;
 
+// PRIVATE: [relcache] Adds up the dead rows in a table's pending statistics and in those of open subtransactions.
+// Check: `AtEOXact_PgStat_Relations`.
 /// Rows that have been deleted, updated or rolled back since VACUUM was there, those of this session that it has not reported yet among them.
 ///
 /// # Safety

@@ -23,6 +23,8 @@ pub fn tablespace(table: Rel) -> Oid {
     return table.rd_locator.spcOid;
 }
 
+// PRIVATE: [wal] Fills a reorder buffer's change and its tuples.
+// Check: `DecodeUpdate`, `DecodeXLogTuple`.
 /// A row change that lacks its action and origin.
 ///
 /// # Safety

@@ -71,6 +71,8 @@ pub fn holds_row_exclusive(relation: Oid) -> bool {
     }
 }
 
+// PRIVATE: [layout] Reads the bits of fast-path locks, which reveal the use of sequences.
+// Check: `FAST_PATH_BITS_PER_SLOT`.
 /// Whether a fast-path slot has a ROW EXCLUSIVE lock, or such a lock may have found no free slot. Raises nothing.
 pub fn may_hold_row_exclusive() -> bool {
     /// A group has 16 slots, each with a bit for ACCESS SHARE, ROW SHARE and ROW EXCLUSIVE.

@@ -84,6 +84,9 @@ pub unsafe fn is_new_in_transaction(relation: pg_sys::Relation) -> bool {
     relation.rd_createSubid != NO_SUBTRANSACTION || file != NO_SUBTRANSACTION
 }
 
+// PRIVATE: [catalog] Gives a table's files to another table in the relation cache, by copying the subtransactions that
+// created them.
+// Check: `swap_relation_files`.
 /// Tells the relation cache that the file of one relation is about to be another's, and that the first gets a new one.
 ///
 /// # Safety
@@ -107,6 +110,8 @@ pub unsafe fn hand_over_file(from: pg_sys::Relation, to: pg_sys::Relation) {
     }
 }
 
+// PRIVATE: [relcache] Clears `rd_createSubid`, so that a new table counts as an old one with a new file.
+// Check: `RELATION_IS_LOCAL` in `GlobalVisHorizonKindForRel`; `RelationNeedsWAL`, `AtEOXact_cleanup`.
 /// Has a relation that the transaction has made count as an old one with a new file. Of a new one PostgreSQL takes it that nobody else needs its rows, and so
 /// keeps those out of indexes that only older snapshots see.
 ///
@@ -128,6 +133,8 @@ pub unsafe fn mark_as_preexisting(relation: pg_sys::Relation) {
     }
 }
 
+// PRIVATE: [relcache] Forgets that a relation's file is new, when the relation loses its storage.
+// Check: `RelationAssumeNewRelfilelocator`, `AtEOSubXact_cleanup`.
 /// Tells the relation cache that a relation has no file any more, new or not.
 ///
 /// # Safety
@@ -400,6 +407,8 @@ super::ffi::externs::guarded! {
     fn log_smgrcreate(locator: *const Locator, fork: pg_sys::ForkNumber::Type);
 }
 
+// PRIVATE: [wal] Logs the reuse of a B-tree page, to cause a recovery conflict.
+// Check: `btree_xlog_reuse_page` touches no page.
 /// Logs that what transaction `xid` removed is no longer there for old snapshots. Its replay cancels them and changes nothing.
 ///
 /// # Safety

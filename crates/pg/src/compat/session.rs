@@ -57,6 +57,8 @@ pub fn changed_settings() -> impl Iterator<Item = *mut pg_sys::config_generic> {
     }
 }
 
+// PRIVATE: [session] Walks the list of changed settings, whose head is static.
+// Check: `set_guc_source`.
 /// The same, with the latest first. Only the first call can raise an error.
 #[cfg(not(feature = "pg15"))]
 pub fn changed_settings() -> impl Iterator<Item = *mut pg_sys::config_generic> {
@@ -76,6 +78,8 @@ pub fn changed_settings() -> impl Iterator<Item = *mut pg_sys::config_generic> {
     HEAD.with(|head| *head).into_iter().flat_map(preceding).map(|link| link.wrapping_byte_sub(OFFSET).cast())
 }
 
+// PRIVATE: [session] Renames a placeholder in place, so that no lookup finds it.
+// Check: `find_option`, `guc_name_hash`.
 /// Gives a placeholder an invalid name, because PostgreSQL has no function that removes one.
 ///
 /// # Safety
@@ -136,6 +140,8 @@ pub mod system_user {
         }
     }
 
+    // PRIVATE: [session] Gives a participant the client's `system_user`.
+    // Check: The readers of `MyClientConnectionInfo`.
     /// Takes effect in new parallel workers, at the end of the login, and with [`publish`].
     pub fn set(authentication: Option<Authentication>) {
         ADOPTED.set(authentication.filter(|(method, _)| *method <= LAST_AUTHENTICATION_METHOD));
@@ -160,6 +166,8 @@ pub mod system_user {
     }
 }
 
+// PRIVATE: [session] Peeks at the next protocol message in the receive buffer, to find a Sync.
+// Check: `pq_peekbyte`, `pq_startmsgread`.
 /// The type of the client's next message, if that has arrived. Only while a client backend executes a statement other than COPY.
 pub fn next_message_type() -> Option<u8> {
     unsafe extern "C-unwind" {

@@ -122,6 +122,8 @@ unsafe extern "C-unwind" fn analyze_next_block<T: Versioned>(
     true
 }
 
+// PRIVATE: [wal] Takes block numbers from ANALYZE's read stream, which must not read the virtual blocks itself.
+// Check: `read_stream_next_block`, `acquire_sample_rows`.
 #[cfg(not(any(feature = "pg15", feature = "pg16")))]
 #[pg_guard]
 unsafe extern "C-unwind" fn analyze_next_block<T: Versioned>(

@@ -27,6 +27,9 @@ pub unsafe fn reindex(index: pg_sys::Oid, persistence: std::ffi::c_char) {
     unsafe { pg_sys::reindex_index(index, true, persistence, &mut pg_sys::ReindexParams::default()) }
 }
 
+// PRIVATE: [wal] Sets `maintenance_io_concurrency` to 0 while ANALYZE reads a table with over 1 GB of virtual blocks. A
+// tablespace's own value overrides it.
+// Check: `acquire_sample_rows` asks for the size first, within the settings of `do_analyze_rel`.
 /// ANALYZE prefetches blocks of the main fork, which is an error for virtual blocks beyond the file's first segment.
 ///
 /// It asks for the table's size inside a restricted operation, whose settings PostgreSQL restores after that table.

@@ -39,6 +39,8 @@ pub unsafe fn init_parallel_scan(relation: pg_sys::Relation, shared: *mut pg_sys
     }
 }
 
+// PRIVATE: [executor] Clears a bitmap heap scan's `prefetch_maximum`, because virtual blocks cannot be prefetched.
+// Check: `ExecInitBitmapHeapScan`, `BitmapPrefetch`, before PostgreSQL 18.
 /// Keeps a bitmap scan from prefetching blocks of the main fork, which some tables do not have.
 ///
 /// # Safety

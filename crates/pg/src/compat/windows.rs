@@ -11,6 +11,9 @@ pub fn run_conditions(path: Ref<WindowAggPath>) -> Vec<NodeRef> {
     return children!(path.runCondition);
 }
 
+// PRIVATE: [planner] Rewrites the window functions in the `custom_scan_tlist` of a finished plan, which may be cached,
+// for EXPLAIN.
+// Check: `get_windowfunc_expr_helper`.
 /// From 18 on, EXPLAIN fails on a window function outside of its WindowAgg. This turns those in `custom_scan_tlist`,
 /// which only describes columns once the plan is finished, into plain calls. A cached plan is changed once.
 ///

@@ -53,6 +53,8 @@ pub const OWN_SETTINGS: &[(&CStr, &CStr)] = &[
     (c"default_transaction_read_only", c"off"),
 ];
 
+// PRIVATE: [session] Looks up a setting's record; on PostgreSQL 15, by a binary search of their array.
+// Check: `find_option`, `guc_name_compare`.
 /// The record of a setting, or null. Names are case-insensitive.
 pub fn find_setting(name: &CStr) -> *mut pg_sys::config_generic {
     // SAFETY: the array has that many records, each with a name.
@@ -110,6 +112,8 @@ impl Port {
         }
     }
 
+    // PRIVATE: [session] Gives a participant the client's address.
+    // Check: The readers of `MyProcPort`.
     /// Changes `inet_client_addr()` and `inet_client_port()`. The log and `pg_stat_activity` have their own copies.
     pub fn set_client_address(&mut self, address: Option<SocketAddr>) {
         let storage = &raw mut self.raddr.addr;

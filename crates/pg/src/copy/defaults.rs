@@ -33,6 +33,8 @@ impl Statement {
         }
     }
 
+    // PRIVATE: [executor] Replaces the compiled column defaults of a COPY, which Orochi begins in place of `DoCopy`.
+    // Check: `BeginCopyFrom`; the checks in `DoCopy`.
     /// `BeginCopyFrom` with rewritten defaults.
     ///
     /// # Safety

@@ -180,6 +180,8 @@ impl CopyInput {
         self.try_state().map_or((0, 0), |state| (state.cur_lineno, usize::try_from(state.line_buf.len).unwrap_or(0)))
     }
 
+    // PRIVATE: [executor] Sets COPY's line number, so that an error names an earlier line.
+    // Check: `CopyFromErrorCallback`.
     /// Runs `body`, whose errors are those of the lines that it names, and not of the one last read.
     pub fn at_lines(&mut self, body: impl FnOnce(&mut dyn FnMut(u64))) {
         if let Some(feed) = self.feed {

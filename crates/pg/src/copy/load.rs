@@ -62,6 +62,8 @@ impl<'r> Load<'r> {
     /// # Safety
     /// `parse` must be for `table`, a plain or partitioned table; both must outlive the value.
     pub unsafe fn begin(table: Rel<'r>, parse: &ParseState, command: pg_sys::CommandId, may_buffer: bool) -> Self {
+        // PRIVATE: [executor] Builds the partial `ModifyTableState` that tuple routing and transition tables need.
+        // Check: `CopyFrom`, `ExecFindPartition`.
         // SAFETY: `parse` has the open `table` as entry 1. The nodes are zeroed, tagged and allocated in the executor's context, as in CopyFrom.
         unsafe {
             let estate = pg_sys::CreateExecutorState();
@@ -226,6 +228,8 @@ impl<'r> Load<'r> {
                 self.flush(input);
             }
             let capture = (*self.statement).mt_transition_capture;
+            // PRIVATE: [executor] Sets the row that a transition table captures after routing.
+            // Check: `tcs_original_insert_tuple` in `CopyFrom`.
             if let Some(capture) = capture.as_mut().filter(|_| is_routed) {
                 capture.tcs_original_insert_tuple = if triggered { std::ptr::null_mut() } else { self.slot };
             }

@@ -71,6 +71,9 @@ impl Drop for Original {
     }
 }
 
+// PRIVATE: [session] Wraps this library's calls of `CopyErrorData` and `errfinish` at link time, and resets the
+// interrupt counters as `errfinish` does.
+// Check: pgrx's guards pass the line number from the first to the second.
 /// The unit test program has no server to link with.
 #[cfg(not(test))]
 mod wrappers {

@@ -16,6 +16,9 @@ pub struct AggregateContext {
 }
 
 impl AggregateContext {
+    // PRIVATE: [executor] Passes aggregate support functions a stand-in `AggState`.
+    // Check: The fields that `AggCheckCallContext`, `AggGetAggref`, `AggGetTempMemoryContext`, `AggStateIsShared` and
+    // `AggRegisterCallback` read.
     /// Must run in the query's memory context.
     pub fn new(call: Ref<Aggref>, executor: Executor) -> Self {
         let (states, temporary) = (executor.new_eval_context(), executor.new_eval_context());

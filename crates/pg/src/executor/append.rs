@@ -17,6 +17,8 @@ impl Ref<AppendState> {
         unsafe { ExecNode::of(*self.appendplans.add(index as usize)) }
     }
 
+    // PRIVATE: [executor] Advances an Append node through its `choose_next_subplan`, and sets `as_begun`.
+    // Check: `ExecAppend`.
     /// Advances to the next child as `ExecAppend` does, with run-time pruning and parallel assignment.
     pub fn choose_next(self) -> Option<ExecNode> {
         assert!(self.as_nasyncplans == 0);
@@ -36,6 +38,8 @@ impl Ref<CteScanState> {
         unsafe { ExecNode::of(self.cteplanstate) }
     }
 
+    // PRIVATE: [executor] Reads the tuplestore and the end flag of a CTE's leading scan.
+    // Check: `CteScanNext`.
     /// Whether any scan of this CTE has fetched from the producer.
     pub fn has_started(self) -> bool {
         // SAFETY: every scan points to the first one of its CTE, which owns the tuplestore.

@@ -10,6 +10,8 @@ use std::cell::Cell;
 use std::ffi::{CStr, c_int};
 use std::mem::ManuallyDrop;
 
+// PRIVATE: [layout] Copies the numbers of date and interval styles.
+// Check: `USE_POSTGRES_DATES`, `DATEORDER_YMD`, `INTSTYLE_POSTGRES`.
 /// By the values of the variables in miscadmin.h.
 const DATE_STYLES: [&CStr; 4] = [c"Postgres", c"ISO", c"SQL", c"German"];
 const DATE_ORDERS: [&CStr; 3] = [c"YMD", c"DMY", c"MDY"];
@@ -80,6 +82,8 @@ pub fn with_adopted(body: &dyn Fn()) {
 #[repr(C)]
 struct Proxy(DestReceiver, *mut DestReceiver);
 
+// PRIVATE: [executor] Replaces the receiver of a started query with a proxy.
+// Check: `standard_ExecutorRun` reads `dest` for each run.
 /// # Safety
 /// `query` must have started, and `body` must run or finish it.
 pub unsafe fn around_query(query: *mut QueryDesc, body: &dyn Fn()) {

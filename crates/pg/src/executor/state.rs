@@ -89,6 +89,8 @@ impl Executor {
         self.es_direction != ScanDirection::BackwardScanDirection
     }
 
+    // PRIVATE: [executor] Sets the scan direction of a running executor.
+    // Check: `ExecSort`, which does the same for its input.
     pub fn set_forward(self, is_forward: bool) {
         let direction =
             if is_forward { ScanDirection::ForwardScanDirection } else { ScanDirection::BackwardScanDirection };
@@ -102,6 +104,8 @@ impl Executor {
         unsafe { (*self.raw()).es_processed += rows };
     }
 
+    // PRIVATE: [executor] Replaces the command ID with which a started executor writes.
+    // Check: The readers of `es_output_cid`, which `standard_ExecutorStart` sets.
     /// Sets the command id with which rows are written.
     pub fn set_command_id(self, command_id: pg_sys::CommandId) {
         // SAFETY: writes a plain field of a live state.

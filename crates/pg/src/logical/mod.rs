@@ -30,6 +30,8 @@ pub fn is_suspended() -> bool {
     unsafe { pg_sys::replorigin_session_origin == HIDDEN_ORIGIN }
 }
 
+// PRIVATE: [wal] Sets `replorigin_session_origin` to `DoNotReplicateId`, to tag records that must not be decoded.
+// Check: `XLogRecordAssemble`, `RecordTransactionCommit`.
 /// Runs `body`, whose row changes are not decoded. It must not end the transaction.
 pub fn unpublished<R>(body: impl FnOnce() -> R) -> R {
     struct Restore(RepOriginId);

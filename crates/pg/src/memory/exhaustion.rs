@@ -43,6 +43,8 @@ pub struct ExitOnExhaustion {
 }
 
 impl ExitOnExhaustion {
+    // PRIVATE: [session] Handles SIGABRT and SIGSEGV in pipelines, to turn a failed allocation into FATAL.
+    // Check: `errfinish` needs no memory beyond `ErrorContext`.
     /// `on_exit` is set once per process. It may run on any thread, and must neither allocate nor call PostgreSQL.
     pub fn enter(on_exit: Option<fn()>) -> Self {
         if let Some(callback) = on_exit {

@@ -28,6 +28,8 @@ macro_rules! wrap {
     )*};
 }
 
+// PRIVATE: [session] Wraps `malloc` and its relatives at link time, for this library and the C libraries in it.
+// Check: The `--wrap` options in `build.rs`; `AllocSetAlloc` and the server's other calls stay unwrapped.
 wrap! {
     malloc(size: usize) -> *mut c_void, <*mut c_void>::is_null;
     calloc(count: usize, size: usize) -> *mut c_void, <*mut c_void>::is_null;

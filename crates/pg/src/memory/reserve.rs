@@ -54,6 +54,8 @@ pub fn release_on_oom() {
     }
 }
 
+// PRIVATE: [session] Appends a callback to the bottom of the error context stack.
+// Check: `errfinish` calls it before it jumps; error recovery in `PostgresMain` empties the stack.
 /// Ensures that there is a reserve. Called at the start of each statement, also by unguarded hooks, so it raises no error.
 pub fn hold() {
     exhaustion::forget_refusal();

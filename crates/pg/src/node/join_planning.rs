@@ -15,6 +15,8 @@ impl Planner {
         items!(self.eq_classes, EquivalenceClass).filter(|class| !class.ec_has_const && !class.ec_has_volatile)
     }
 
+    // PRIVATE: [planner] Repeats the join search, and prunes `join_rel_level` between its levels.
+    // Check: `standard_join_search`.
     /// As `standard_join_search`, but `prune` may remove joins and paths of each size before larger joins build on them.
     pub fn search_joins(self, relations: NodeList, mut prune: impl FnMut(&mut Vec<PlannerRel>)) -> Option<PlannerRel> {
         let (root, mut joins) = (self.raw(), relations);
@@ -96,6 +98,8 @@ impl Planner {
         });
     }
 
+    // PRIVATE: [planner] Adds foreign keys that do not exist to `fkey_list`.
+    // Check: Only estimates use them: `match_foreign_keys_to_quals`, `get_foreign_key_join_selectivity`.
     fn add_key(self, referencing: u32, referenced: u32, columns: usize, fill: impl FnOnce(&mut ForeignKeyOptInfo)) {
         let key = make!(ForeignKeyOptInfo, con_relid = referencing, ref_relid = referenced, nkeys = columns as i32);
         // SAFETY: the node is new, so nothing else refers to it.

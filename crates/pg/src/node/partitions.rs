@@ -24,6 +24,8 @@ impl Ref<RangeTblEntry> {
         nodes!(self.coltypes)
     }
 
+    // PRIVATE: [planner] Stores a scan's tables in the `coltypes` of a table's range table entry.
+    // Check: `add_rte_to_flat_rtable` drops the field.
     /// The entry of a table does not use `coltypes`, and the finished plan drops it.
     pub fn set_covered_tables(self, tables: impl IntoIterator<Item = Oid>) {
         set!(self, coltypes = NodeList::of_oids(tables));
@@ -67,6 +69,8 @@ impl Planner {
         unsafe { pg_sys::set_baserel_size_estimates(self.raw(), rel.raw()) };
     }
 
+    // PRIVATE: [planner] Points a range table entry at a partition while a selectivity is estimated.
+    // Check: `examine_simple_variable`.
     /// How many rows of a locked partition meet conditions on `rel`, by its own statistics. Both must have the same columns.
     pub fn rows_in(self, rel: PlannerRel, partition: Rel, conditions: &[NodeRef]) -> f64 {
         let (entry, (_, rows)) = (self.entry(rel), estimate_size(partition));
@@ -79,6 +83,8 @@ impl Planner {
         rows * selectivity
     }
 
+    // PRIVATE: [planner] Adds range table entries that no node scans, so that a plan locks and depends on their tables.
+    // Check: `add_rtes_to_flat_rtable`, `AcquireExecutorLocks`.
     /// Makes the plan lock these partitions before each execution, and depend on them. Only once all paths exist.
     pub fn depend_on_partitions(self, partitions: impl IntoIterator<Item = Oid>) {
         let name = construct::alias(c"chunk", []);
@@ -101,12 +107,16 @@ impl PlannerRel {
         super::relids!(self.live_parts)
     }
 
+    // PRIVATE: [planner] Removes a partition from `live_parts` while the planner iterates over that set.
+    // Check: `expand_partitioned_rtentry`, `bms_del_member`.
     /// Keeps the planner from expanding a partition. Only while it expands an earlier one of this relation.
     pub fn skip_partition(self, position: i32) {
         // SAFETY: the earlier partition stays a member, so the set that the planner iterates over is changed in place.
         unsafe { (*self.raw()).live_parts = pg_sys::bms_del_member(self.live_parts, position) };
     }
 
+    // PRIVATE: [planner] Changes a member's `reloptkind`, to exempt its scan from run-time pruning.
+    // Check: `make_partition_pruneinfo`; `create_append_plan` plans the children first.
     /// Run-time pruning considers only the scans of members. Call it while this one's plan is created, which precedes its Append.
     pub fn exempt_from_pruning(self) {
         set!(self, reloptkind = RelOptKind::RELOPT_BASEREL);

@@ -3,6 +3,8 @@
 use crate::node::{Planner, Ref, field, items, make, nodes, set};
 use crate::pg_sys::{self, Oid, PlanInvalItem, PlannedStmt};
 
+// PRIVATE: [planner] Stores Orochi's own data in a plan's `invalItems`, with negative cache IDs.
+// Check: `PlanCacheObjectCallback` ignores them; `standard_planner` copies them.
 /// Values of `PlanInvalItem::cacheId` that no system cache has.
 #[derive(Clone, Copy)]
 pub enum Note {

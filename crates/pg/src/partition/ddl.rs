@@ -96,6 +96,10 @@ struct Attaching {
 }
 
 impl Attaching {
+    // PRIVATE: [relcache] Hides a table's references in `rd_refcnt` and sets `rd_isnailed`, to attach a chunk during an
+    // INSERT.
+    // Check: `CheckTableNotInUse`, `RelationClearRelation`; `StoreCatalogInheritance1` calls the hook before any user
+    // code runs.
     /// ALTER TABLE refuses a table that this session is using. Attaching a partition is safe then, as it is during other sessions'
     /// statements. So the other references are hidden, and the relation cache entry is nailed so that it is not freed.
     ///

@@ -41,6 +41,9 @@ impl Drop for FrozenPartitions {
     }
 }
 
+// PRIVATE: [speed] Keeps `rd_partdesc` while chunks are attached.
+// Without it: 2.2x for adding 10 chunks to 250.
+// Check: `RelationGetPartitionDesc`; when old descriptors are freed.
 /// Called after the entry of the relation cache has been rebuilt. Not guarded: it raises nothing.
 fn on_invalidation(_relation: Oid) {
     let Some((table, descriptor, transaction)) = FROZEN.get() else { return };

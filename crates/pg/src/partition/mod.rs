@@ -411,6 +411,9 @@ pub struct Routing {
     is_standalone: bool,
 }
 
+// PRIVATE: [executor] Creates and replaces a running statement's tuple routing and partition directory, so that it sees
+// new partitions.
+// Check: `ExecSetupPartitionTupleRouting`, `ExecPrepareTupleRouting`, `ExecEndModifyTable`.
 impl Routing {
     /// # Safety
     /// `statement` must write to a partitioned table, have begun, and outlive the value.

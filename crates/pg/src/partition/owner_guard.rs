@@ -38,6 +38,9 @@ pub struct OwnerGuard {
 }
 
 impl OwnerGuard {
+    // PRIVATE: [session] Relies on two hooks to see every function that ATTACH PARTITION evaluates or inlines, and
+    // drops superuser privileges there.
+    // Check: `ExecInitFunc`, `inline_function`, `fmgr_info_cxt_security`.
     /// Raises no error.
     pub fn install(owner: Oid) -> Self {
         let (user, context) = identity();

@@ -73,6 +73,8 @@ pub struct NestedStatement {
 }
 
 impl NestedStatement {
+    // PRIVATE: [session] Replaces `debug_query_string` during a nested statement.
+    // Check: Its readers, such as `current_query` and `send_message_to_server_log`.
     /// # Safety
     /// `text` must be terminated and outlive the result, which must be dropped within the enclosing statement.
     pub unsafe fn enter(text: *const c_char) -> Self {
@@ -99,6 +101,8 @@ pub fn original_statement() -> Option<String> {
     }
 }
 
+// PRIVATE: [session] Clears `debug_query_string` and the error context stack while it logs a message.
+// Check: `errfinish`, `check_log_of_query`.
 /// Runs `body`, whose log messages then have neither STATEMENT nor CONTEXT lines. Interrupts are held meanwhile.
 pub fn without_log_context(body: impl FnOnce()) {
     // SAFETY: PostgreSQL accepts null for both variables, and error recovery resets them if `body` does not return.
@@ -124,6 +128,8 @@ pub struct ActivePortal {
     pub text: *const c_char,
 }
 
+// PRIVATE: [session] Infers who opened the active portal from its name, visibility and options.
+// Check: `ExecuteQuery`, `CreateNewPortal`, `SPI_cursor_open_internal`.
 #[inline]
 pub fn active_portal() -> Option<ActivePortal> {
     // SAFETY: the pointer is null or a portal in use, which cannot be dropped. Its fields are copied at once.
@@ -166,6 +172,8 @@ pub fn close_unnamed_portal() {
     }
 }
 
+// PRIVATE: [session] Recognizes the client's own plan by the active portal's name, visibility and last statement.
+// Check: `exec_simple_query`, `ExecuteQuery`.
 /// Whether a plan is that of a query which the client has sent, and no part of another statement. Raises nothing.
 pub fn is_client_plan(plan: *const pg_sys::PlannedStmt) -> bool {
     if active_portal().is_none_or(|portal| portal.is_cursor || portal.is_from_function) {

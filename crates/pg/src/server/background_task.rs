@@ -285,6 +285,8 @@ pub fn serve(mut work: impl FnMut(Arguments, &WorkCounter) -> bool) {
     }
     worker::begin_even_if_closed(request.database);
     worker::set(&NO_PARALLEL_WORKERS);
+    // PRIVATE: [session] Assigns the variables `synchronous_commit` and `LockTimeout` in a background worker.
+    // Check: `assign_synchronous_commit`, `RecordTransactionCommit`, `ProcSleep`.
     // SAFETY: only this thread writes the settings. The session's own commit flushes the worker's earlier WAL.
     unsafe {
         pg_sys::synchronous_commit = pg_sys::SyncCommitLevel::SYNCHRONOUS_COMMIT_OFF as c_int;

@@ -76,6 +76,9 @@ pub fn is_superuser(role: &CStr) -> bool {
     unsafe { pg_sys::superuser_arg(pg_sys::get_role_oid(role.as_ptr(), true)) }
 }
 
+// PRIVATE: [layout] Takes the first `max_connections` entries of `allProcs` for clients, and their latch owners for
+// live processes.
+// Check: `InitProcGlobal`, `ProcKill`.
 /// The roles of the clients that have logged in. Takes no lock, so it is an estimate.
 pub fn login_roles() -> Vec<pg_sys::Oid> {
     // SAFETY: the first `max_connections` entries of the shared array are those of clients. Both fields are aligned words.

@@ -69,6 +69,8 @@ impl Identity {
     }
 }
 
+// PRIVATE: [session] Poses as a parallel worker through `InitializingParallelWorker`, to adopt the client's roles.
+// Check: `check_session_authorization`, `check_role`.
 /// Makes the setting, and its reset value, agree with a role that is already in effect.
 fn record(setting: &CStr, role: Oid) {
     struct Unchecked;

@@ -9,6 +9,9 @@ use crate::transaction::state;
 
 const SYNC: u8 = b'S';
 
+// PRIVATE: [session] Reads the active portal's flags and `MyXactFlags`, to commit early a statement that is a whole
+// transaction.
+// Check: `exec_simple_query` hides its portal; when `exec_execute_message` commits.
 /// The portal of such a statement, and its plan.
 fn running() -> Option<(PortalData, Ref<PlannedStmt>)> {
     // SAFETY: the pointer is null or a portal in use, which has a terminated name and owns its list of plans.

@@ -14,6 +14,8 @@ thread_local! {
     static ORIGINAL_CHECKS: [Cell<GucStringCheckHook>; 2] = const { [Cell::new(None), Cell::new(None)] };
 }
 
+// PRIVATE: [session] Wraps two check hooks on a participant, and removes the assign hook of `application_name`.
+// Check: What those hooks do: `check_session_authorization`, `check_client_encoding`, `assign_application_name`.
 /// Locks the settings for the life of the process, and keeps `application_name` in `pg_stat_activity` as it is. Call it once.
 pub fn lock() {
     let checks: [GucStringCheckHook; 2] = [Some(check::<0>), Some(check::<1>)];

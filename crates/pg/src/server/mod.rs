@@ -226,6 +226,8 @@ pub fn transaction<T>(work: impl FnOnce() -> T) -> T {
         pg_sys::SetCurrentStatementStartTimestamp();
         pg_sys::StartTransactionCommand();
         // `default_transaction_read_only` is meant for users, not for Orochi's bookkeeping.
+        // PRIVATE: [session] Resets `XactReadOnly` at the start of a worker's transaction.
+        // Check: `StartTransaction`.
         pg_sys::XactReadOnly = infallible::RecoveryInProgress();
         pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
     }
@@ -263,12 +265,16 @@ pub fn holding_interrupts(body: impl FnOnce()) {
     unsafe { pg_sys::InterruptHoldoffCount -= 1 };
 }
 
+// PRIVATE: [session] Assigns `QueryCancelHoldoffCount` instead of counting.
+// Check: The users of `HOLD_CANCEL_INTERRUPTS` call no extension.
 /// HOLD_CANCEL_INTERRUPTS or RESUME_CANCEL_INTERRUPTS. An ERROR resumes them too.
 pub fn hold_cancels(are_held: bool) {
     // SAFETY: only the main thread uses the counter. PostgreSQL raises it only while it reads a message, which calls no extension.
     unsafe { pg_sys::QueryCancelHoldoffCount = are_held.into() };
 }
 
+// PRIVATE: [session] Clears `QueryCancelPending`.
+// Check: Error recovery in `PostgresMain`.
 /// Clears a pending cancellation.
 pub fn clear_cancel() {
     // SAFETY: the flag is a `sig_atomic_t`, which PostgreSQL's error recovery clears in the same way.

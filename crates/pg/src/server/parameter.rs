@@ -40,6 +40,8 @@ pub fn validate(name: &str, value: &str) {
     accepts(name, value, GucContext::PGC_POSTMASTER, pg_sys::PGERROR);
 }
 
+// PRIVATE: [session] Passes a value to ALTER SYSTEM as a Float node, whose text is not quoted.
+// Check: `flatten_set_variable_args`.
 /// ALTER SYSTEM SET or RESET, within a transaction. The value has the syntax of `postgresql.conf`, also for lists.
 pub fn alter_system(name: &str, value: Option<&str>) {
     use pg_sys::VariableSetKind::{VAR_RESET, VAR_SET_VALUE};
@@ -196,6 +198,8 @@ impl Parameter {
         (GucSource::PGC_S_GLOBAL..=GucSource::PGC_S_DATABASE_USER).contains(&self.record().reset_source)
     }
 
+    // PRIVATE: [session] Clears a login default through the setting's `reset_source`.
+    // Check: `set_config_option`, `set_guc_source`.
     /// Returns to the built-in default, as a reload does for a line that was removed. The transaction must commit.
     pub(super) fn clear_default(self) {
         // SAFETY: the field only ranks later assignments. RESET copies it to `source`, and maintains the list that depends on that.
@@ -204,6 +208,8 @@ impl Parameter {
         super::session_settings::set_default(&self.name(), None, GucSource::PGC_S_DEFAULT);
     }
 
+    // PRIVATE: [session] Clears the placeholder flag of a custom setting.
+    // Check: The readers of `GUC_CUSTOM_PLACEHOLDER`, such as `define_custom_variable`.
     /// After [`Self::clear_default`], makes a custom setting unknown, so that `current_setting` finds NULL instead of an empty string.
     pub(super) fn undefine_placeholder(self) {
         let flag = pg_sys::GUC_CUSTOM_PLACEHOLDER as c_int;

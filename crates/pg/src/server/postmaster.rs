@@ -20,6 +20,8 @@ pub fn blocked_at() -> Option<u64> {
     field("voluntary_ctxt_switches:")?.parse().ok()
 }
 
+// PRIVATE: [layout] Reads the status line at the end of `postmaster.pid`.
+// Check: `PM_STATUS_STOPPING`, `AddToDataDirLockFile`.
 /// The postmaster publishes its state only in its lock file. Async-signal-safe.
 pub fn is_shutting_down() -> bool {
     let mut buffer = [0u8; 4096];

@@ -129,6 +129,8 @@ pub fn wake(pid: i32) {
     }
 }
 
+// PRIVATE: [session] Sends a catchup interrupt, to make an idle session run a transaction.
+// Check: `ProcessCatchupInterrupt`.
 /// Sends a catchup interrupt, on which an idle session runs an empty transaction and so its transaction callbacks. Does
 /// nothing if the process has exited.
 pub fn run_empty_transaction(pid: i32) {

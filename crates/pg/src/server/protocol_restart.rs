@@ -33,6 +33,8 @@ pub fn cancel_packet() -> Option<u128> {
     session::cancel_key().map(|key| 16 << 96 | CANCEL_REQUEST << 64 | (super::my_pid() as u128) << 32 | u128::from(key))
 }
 
+// PRIVATE: [session] Clears `whereToSendOutput`, to exit without a message to the client.
+// Check: The end of a session in `PostgresMain`.
 /// Ends this backend without a message.
 pub fn disconnect() -> ! {
     // SAFETY: the exit callbacks abort the transaction, as when the client has disconnected.
@@ -44,6 +46,10 @@ pub fn disconnect() -> ! {
     std::process::abort()
 }
 
+// PRIVATE: [speed] [Connection handover](docs/internals/cluster.md#connection-handover) repeats the startup on a
+// backend's socket, with `ExitOnAnyError` set. `orochi.enable_connection_handover` disables it.
+// Without it: 9x when sessions take turns for one read.
+// Check: `ProcessStartupPacket`, `secure_open_server`; new session state.
 /// Call it during a simple query. Ends the backend unless the text of the new client's first query is `proof`. The current query's result answers that one.
 pub fn accept(uses_tls: bool, proof: &str) {
     // The TLS handshake serves no interrupts.
@@ -69,6 +75,9 @@ pub fn accept(uses_tls: bool, proof: &str) {
 
 fn first_query(uses_tls: bool) -> Option<Vec<u8>> {
     if uses_tls {
+        // PRIVATE: [session] Takes the socket out of `MyProcPort` while it closes the TLS session, so that no alert is
+        // sent.
+        // Check: `secure_close`, `be_tls_close`.
         // SAFETY: the port is this backend's. Without a socket, it sends no closing alert, which the new client could not decrypt.
         unsafe {
             (*port()).sock = -1;

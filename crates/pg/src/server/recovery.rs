@@ -49,6 +49,8 @@ pub fn is_paused() -> bool {
     unsafe { pg_sys::GetRecoveryPauseState() == RecoveryPauseState::RECOVERY_PAUSED }
 }
 
+// PRIVATE: [wal] Takes a recovery pause in the middle of a record for one that a setting has caused.
+// Check: `RecoveryRequiresIntParameter`, the callers of `recoveryPausesHere`.
 /// Whether a setting is lower than the primary's, so that resuming would shut the server down. No other pause occurs
 /// in the middle of a record.
 pub fn is_paused_for_settings() -> bool {

@@ -65,6 +65,8 @@ pub fn flush_wal() -> Lsn {
     // SAFETY: the position passed is the end of the last record. If that ends a page, the insert position is behind the next page's header.
     unsafe {
         let (next, page) = (pg_sys::GetXLogInsertRecPtr(), Lsn::from(pg_sys::XLOG_BLCKSZ));
+        // PRIVATE: [layout] Copies the sizes of WAL page headers.
+        // Check: `SizeOfXLogLongPHD`, `SizeOfXLogShortPHD`.
         let header = if next % (pg_sys::wal_segment_size as Lsn) < page { 40 } else { 24 };
         let end = if next % page == header { next - header } else { next };
         pg_sys::XLogFlush(end);
@@ -87,6 +89,8 @@ pub struct WalSender {
     pub replayed: Lsn,
 }
 
+// PRIVATE: [wal] Reads the entries of WAL senders in shared memory.
+// Check: `pg_stat_get_wal_senders`.
 pub fn wal_senders() -> Vec<WalSender> {
     // SAFETY: shared memory has `max_wal_senders` entries. Each is copied under its spinlock, during which nothing can fail.
     unsafe {
@@ -107,6 +111,8 @@ pub fn wal_senders() -> Vec<WalSender> {
     }
 }
 
+// PRIVATE: [layout] Reads the flags of synchronous replication, by the running server's minor version.
+// Check: `SyncRepUpdateSyncStandbysDefined`.
 /// Whether the checkpointer has told backends to wait for a synchronous standby.
 pub fn commits_wait() -> bool {
     // The minor releases of May 2025 turned this boolean into flags.
@@ -117,6 +123,8 @@ pub fn commits_wait() -> bool {
     status & if is_boolean { 1 } else { 2 } != 0
 }
 
+// PRIVATE: [session] Clears `SyncRepStandbyNames` and does the checkpointer's update, to release waiting commits.
+// Check: `SyncRepUpdateSyncStandbysDefined`.
 /// Ends the waits for a synchronous standby without a reload. The next reload restores what the setting says.
 pub fn release_commits() {
     // SAFETY: does what the checkpointer does for an empty setting, under SyncRepLock. The function treats null as

@@ -31,6 +31,8 @@ pub fn exact_value(state: &[u8], name: &CStr) -> String {
     found.map_or_else(|| get(name), |entry| entry.value.into_owned())
 }
 
+// PRIVATE: [layout] Parses the format of serialized settings.
+// Check: `serialize_variable`.
 pub fn entries(state: &[u8]) -> impl Iterator<Item = Entry<'_>> {
     let mut rest = state;
     rest = number(&mut rest).and_then(|length| rest.get(..length as usize)).unwrap_or_default();

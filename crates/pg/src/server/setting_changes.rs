@@ -73,6 +73,8 @@ fn changes_at(level: c_int) -> Vec<Change> {
     records.into_iter().flat_map(|record| unsafe { changes_of(record, level) }).collect()
 }
 
+// PRIVATE: [session] Reads a setting's stack of saved values, to find what a statement has set.
+// Check: `push_old_value`, `AtEOXact_GUC`.
 /// # Safety
 /// `record` must be that of a setting.
 unsafe fn changes_of(record: *mut config_generic, level: c_int) -> Vec<Change> {

@@ -113,6 +113,8 @@ extern "C-unwind" fn request_hook() {
 
 #[pgrx::pg_guard]
 extern "C-unwind" fn startup_hook() {
+    // PRIVATE: [layout] Copies the number of `AddinShmemInitLock`.
+    // Check: `lwlocknames.h`.
     /// `AddinShmemInitLock`, which C code knows as a macro.
     const ADDIN_SHMEM_INIT_LOCK: usize = 21;
     if let Some((_, Some(previous))) = PREVIOUS.get() {

@@ -17,6 +17,8 @@ pub struct Slot {
     pub failover: bool,
 }
 
+// PRIVATE: [wal] Reads the array of replication slots without its locks.
+// Check: `ReplicationSlotCreate`, `pg_get_replication_slots`.
 pub fn list() -> Vec<Slot> {
     // SAFETY: shared memory has `max_replication_slots` slots, whose names are always terminated. A slot that changes meanwhile is seen in the next call.
     unsafe {
@@ -59,6 +61,8 @@ pub fn create(name: &str) {
     }
 }
 
+// PRIVATE: [wal] Sets a physical slot's `restart_lsn`, also backward.
+// Check: `pg_physical_replication_slot_advance`.
 /// Makes an unused physical slot retain whatever WAL still exists from a position on.
 pub fn retain_from(name: &str, lsn: Lsn) {
     let name = CString::new(name).unwrap_or_default();
@@ -84,6 +88,8 @@ pub fn remove(name: &str) {
     unsafe { pg_sys::ReplicationSlotDrop(CString::new(name).unwrap_or_default().as_ptr(), true) };
 }
 
+// PRIVATE: [wal] Marks all replication slots as dirty, so that their confirmed positions are saved.
+// Check: `ReplicationSlotMarkDirty`, `SaveSlotToPath`.
 /// Makes the confirmed positions of all slots durable. PostgreSQL saves them only together with other changes.
 pub fn save_all() {
     // SAFETY: the array has `max_replication_slots` entries, whose flags their spinlocks protect.
@@ -101,6 +107,8 @@ pub fn save_all() {
     crate::compat::decoding::checkpoint_slots();
 }
 
+// PRIVATE: [wal] Reads the plugins of logical slots without a lock.
+// Check: `CreateInitDecodingContext` sets the name before the slot waits for running transactions.
 /// Whether this database has a logical slot whose plugin is not pgoutput, and so may ignore publications.
 ///
 /// A new slot is visible here before it waits for the running transactions, so it misses no later one.

@@ -14,6 +14,8 @@ unsafe extern "C" {
     fn SetLatch(latch: *mut Latch);
 }
 
+// PRIVATE: [session] Installs a handler for SIGRTMIN.
+// Check: `PostgresMain` and `BackgroundWorkerMain` use no real-time signal.
 /// Calls `callback` and sets the latch every `period`, whatever the process does otherwise, until it exits.
 pub fn every(period: Duration, callback: Callback) {
     let interval = libc::timespec { tv_sec: period.as_secs() as libc::time_t, tv_nsec: period.subsec_nanos().into() };

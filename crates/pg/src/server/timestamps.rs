@@ -61,6 +61,8 @@ pub fn forget() {
     ADOPTED.take();
 }
 
+// PRIVATE: [session] Poses as a parallel worker, to adopt the client's timestamps.
+// Check: `SetParallelStartTimestamps`.
 /// Applies the adopted timestamps again, because every protocol message resets the statement's. Raises nothing.
 pub fn restore() {
     let Some(Timestamps(transaction, statement)) = ADOPTED.get() else { return };

@@ -6,6 +6,8 @@ use crate::memory::new_context;
 use crate::pg_sys;
 use std::ffi::CStr;
 
+// PRIVATE: [session] Sets `debug_query_string` for the statements of a background worker.
+// Check: `exec_simple_query`.
 /// Executes a text with one or more statements, each in a transaction of its own. An ERROR leaves the transaction open.
 pub fn execute(text: &CStr) {
     // SAFETY: called in a background worker between transactions, and `text` outlives the statements. Parse trees and
@@ -39,6 +41,8 @@ unsafe fn begin(memory: pg_sys::MemoryContext) {
     }
 }
 
+// PRIVATE: [session] Runs a statement in a hidden portal, as the simple protocol does.
+// Check: `exec_simple_query`.
 /// # Safety
 /// `statement` must be one of `text`, and a transaction be open.
 unsafe fn run(statement: *mut pg_sys::RawStmt, text: &CStr) {

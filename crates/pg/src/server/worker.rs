@@ -146,6 +146,8 @@ pub fn yield_in_deadlocks() {
     let timeout = unsafe { pg_sys::DeadlockTimeout }.unsigned_abs();
     // Each check would log the wait again.
     set(&[(c"deadlock_timeout", c"1ms"), (c"log_lock_waits", c"off")]);
+    // PRIVATE: [session] Calls the handler of the deadlock timeout from Orochi's own timer.
+    // Check: `CheckDeadLockAlert`, `ProcSleep`.
     timer::every(Duration::from_millis((timeout / 10).max(10).into()), handlers::CheckDeadLockAlert);
 }
 

@@ -17,6 +17,8 @@ pub mod triggers;
 use crate::pg_sys;
 use std::ffi::{CStr, c_char, c_int};
 
+// PRIVATE: [planner] Marks deparsed statements and their function calls with a negative location.
+// Check: `standard_planner` copies `stmt_location`; `CleanQuerytext` takes it for unknown.
 /// The `stmt_location` of a deparsed statement. PostgreSQL treats it as unknown and copies it to the plan; no SQL text can produce it.
 pub const DEPARSED: c_int = -2;
 

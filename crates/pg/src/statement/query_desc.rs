@@ -51,6 +51,8 @@ impl StartingQuery {
         unsafe { snapshot.apply_to(self.raw()) }
     }
 
+    // PRIVATE: [snapshot] Sets `curcid` of a query's registered snapshot.
+    // Check: `UpdateActiveSnapshotCommandId`.
     /// Hides the changes of this command and of later ones from the query.
     pub fn read_as_of(self, command: Cid) {
         if let Some(snapshot) = field!(self.snapshot) {

@@ -50,6 +50,8 @@ impl ResultRelation {
         node.downcast::<ModifyTableState>().and_then(|modify| field!(modify.resultRelInfo)).map(Self)
     }
 
+    // PRIVATE: [executor] Adds a table to an executor's `es_trig_target_relations`.
+    // Check: `ExecGetTriggerResultRel`.
     /// Opens a locked table for the AFTER triggers that fire with `executor`. Returns all of its entries in that list.
     pub fn trigger_targets(executor: Executor, table: Oid) -> Vec<Self> {
         // SAFETY: the list holds result relations in the executor's memory, whose tables are closed with the executor.
@@ -102,6 +104,8 @@ impl ResultRelation {
             .collect()
     }
 
+    // PRIVATE: [executor] Clears the column lists of a statement's triggers.
+    // Check: `InitResultRelInfo` copies them; `TriggerEnabled`.
     /// Makes these UPDATE OF statement triggers fire for any column.
     pub fn ignore_column_lists(self, names: &[CString]) {
         self.statement_triggers()
@@ -109,6 +113,8 @@ impl ResultRelation {
             .for_each(|trigger| set!(trigger, tgnattr = 0i16));
     }
 
+    // PRIVATE: [executor] Disables a statement's statement triggers, or makes them fire unconditionally.
+    // Check: `InitResultRelInfo` copies them; `AfterTriggerSaveEvent`.
     /// With `queues_transition_tables`, the AFTER triggers that have transition tables are queued unconditionally instead.
     pub fn disable_statement_triggers(self, queues_transition_tables: bool) {
         let Some(all) = self.trigger_descriptor() else { return };
@@ -133,6 +139,8 @@ impl ResultRelation {
         }
     }
 
+    // PRIVATE: [executor] Fills `ri_TrigFunctions` with another function for each statement trigger.
+    // Check: `ExecCallTriggerFunc` looks up only entries without an OID.
     /// Makes all statement triggers call another function. Its call data refers to the current memory context.
     pub fn redirect_statement_triggers(
         self,
@@ -178,6 +186,8 @@ impl ResultRelation {
         }
     }
 
+    // PRIVATE: [executor] Adds a trigger to a statement, with a compiled WHEN condition that calls Orochi.
+    // Check: The arrays of `InitResultRelInfo`; `TriggerEnabled`.
     /// Reports each changed row at once, before any AFTER trigger fires. For that it adds an AFTER ROW trigger whose WHEN
     /// condition calls the observer and is false, so that nothing is queued.
     ///
@@ -217,6 +227,8 @@ impl ResultRelation {
         }
     }
 
+    // PRIVATE: [executor] Disables a statement's BEFORE ROW triggers and selected others.
+    // Check: `InitResultRelInfo` copies them.
     /// Disables all BEFORE ROW triggers, and the others for which `fires` is false.
     pub(super) fn retain_after_triggers(self, fires: impl Fn(&Trigger) -> bool) {
         let Some(all) = self.trigger_descriptor() else { return };

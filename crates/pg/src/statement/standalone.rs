@@ -81,6 +81,8 @@ impl RowWriter {
         // SAFETY: the slots hold rows of the table, and the snapshot is active during the call. No BEFORE trigger fires that
         // would need an EvalPlanQual state.
         self.executor.context().run(|| unsafe {
+            // PRIVATE: [executor] Sets the snapshot of an executor state that has no plan.
+            // Check: `standard_ExecutorStart`.
             (*estate).es_snapshot = snapshot.snap().raw();
             match command {
                 Command::Insert => pg_sys::ExecSimpleRelationInsert(relation, estate, input),
@@ -114,6 +116,8 @@ pub fn scan_table(table: Rel, snapshot: &RegisteredSnapshot, mut each: impl FnMu
     }
 }
 
+// PRIVATE: [catalog] Inserts into Orochi's own tables with the function for system catalogs.
+// Check: The indexes that `CatalogIndexInsert` supports.
 /// Inserts a row and its index entries without privilege checks, constraints or triggers.
 ///
 /// # Safety

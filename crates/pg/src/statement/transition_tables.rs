@@ -26,6 +26,9 @@ pub struct TransitionTables {
 }
 
 impl TransitionTables {
+    // PRIVATE: [executor] Clears `ri_TrigDesc`, so that the functions for AFTER ROW triggers only fill transition
+    // tables.
+    // Check: `ExecARUpdateTriggers`, `AfterTriggerSaveEvent`.
     /// In the current memory context, for the commands that a statement `performs`. `None` if no trigger has any.
     pub fn new(executor: Executor, table: Rel, performs: impl Fn(Command) -> bool) -> Option<Self> {
         let relation = has_transition_tables(table).then(|| ResultRelation::standalone(table))?;

@@ -141,6 +141,8 @@ pub fn release_session_advisory_locks() {
     unsafe { pg_sys::LockReleaseSession(pg_sys::USER_LOCKMETHOD as _) };
 }
 
+// PRIVATE: [session] Reads the owners in a local lock entry, to release a lock and take it again for each of them.
+// Check: `GrantLockLocal`, `LockRelease`.
 /// Runs `wait` without this transaction's locks on some tables, and then takes them again for the same resource owners.
 ///
 /// Does nothing and returns false if a table is open, or has a lock that queries do not take.

@@ -91,6 +91,8 @@ impl TempFile {
 
     /// Fills the buffer from a byte offset; false if that is beyond the end.
     pub fn read_from(&mut self, offset: u64, buffer: &mut [u8]) -> Result<bool, OrochiError> {
+        // PRIVATE: [layout] Copies the segment size of temporary files.
+        // Check: `MAX_PHYSICAL_FILESIZE`.
         /// `MAX_PHYSICAL_FILESIZE` of buffile.c.
         const SEGMENT: u64 = 1 << 30;
         // SAFETY: `self.file` is open: only `close` closes it, and that consumes its single owner.

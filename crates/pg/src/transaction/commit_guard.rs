@@ -67,6 +67,8 @@ pub fn force_synchronous() {
     }
 }
 
+// PRIVATE: [session] Assigns the variable `synchronous_commit` for one commit, and calls its hook.
+// Check: `assign_synchronous_commit`.
 fn replace_level(level: c_int) -> c_int {
     // SAFETY: assigns the variable and calls its hook, as SET does. The hook ignores its second argument.
     unsafe {
@@ -75,6 +77,8 @@ fn replace_level(level: c_int) -> c_int {
     }
 }
 
+// PRIVATE: [session] Clears `QueryCancelPending` and `ProcDiePending` until the commit has ended.
+// Check: The ways out of `SyncRepWaitForLSN`.
 /// Defers cancellation and termination, also if they are pending already. Raises nothing.
 pub fn begin() {
     if !IS_INSTALLED.replace(true) {
@@ -117,6 +121,8 @@ pub fn end() {
     }
 }
 
+// PRIVATE: [session] Wraps the handlers of SIGINT and SIGTERM, so that a commit waits for its standby.
+// Check: The ways out of `SyncRepWaitForLSN`; `pqsignal`.
 fn install() {
     // SAFETY: all structures are plain data. A handler is replaced only after it has been saved, and only if it takes one argument.
     unsafe {

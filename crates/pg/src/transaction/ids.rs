@@ -212,6 +212,8 @@ pub fn process_number() -> usize {
     unsafe { pg_sys::MyProc.offset_from_unsigned((*pg_sys::ProcGlobal).allProcs) }
 }
 
+// PRIVATE: [snapshot] Reads another process's transaction ID from its `PGPROC` without a lock.
+// Check: `ProcArrayEndTransaction`, `GetSnapshotData`.
 /// The transaction that snapshots see as running in the process with that index. Takes no lock, and raises nothing.
 pub fn running_in(process: usize) -> Xid {
     // SAFETY: the array is in shared memory, and the index is checked. PostgreSQL too reads this aligned word without a lock.

@@ -43,6 +43,9 @@ pub fn register() {
     callbacks::register_sub(on_event);
 }
 
+// PRIVATE: [snapshot] Replaces the top of the active snapshot stack at the level that pushed it, which it infers from
+// `active_count`.
+// Check: `PushActiveSnapshotWithLevel`, `AtSubAbort_Snapshot`.
 /// Replaces the active snapshot at the nesting level that pushed it. A STABLE function runs its queries on its caller's entry, which
 /// must survive the rollback of the function's EXCEPTION block.
 ///
@@ -62,6 +65,8 @@ unsafe fn replace_active(snapshot: pg_sys::Snapshot) {
     });
 }
 
+// PRIVATE: [snapshot] Takes snapshots into its own static structure, bypassing the snapshot manager.
+// Check: `GetSnapshotData`, `GetSnapshotDataReuse`.
 /// Calls `read` with a snapshot of the present, which it must not change. Only in a transaction.
 pub(super) fn with_current<R>(read: impl FnOnce(&mut SnapshotData) -> R) -> R {
     SCRATCH.with_borrow_mut(|scratch| {
@@ -126,6 +131,8 @@ impl RetainedSnapshot {
         unsafe { pg_sys::UnregisterSnapshotFromOwner(self.0, pg_sys::TopTransactionResourceOwner) }
     }
 
+    // PRIVATE: [snapshot] Replaces the snapshot of a query that is about to start.
+    // Check: `CreateQueryDesc`, `standard_ExecutorStart`.
     /// Makes a query that is about to start use this snapshot, including its command ID.
     ///
     /// # Safety
@@ -143,6 +150,8 @@ impl RetainedSnapshot {
     }
 }
 
+// PRIVATE: [snapshot] Infers who else uses a query's snapshot from `active_count`, `regd_count` and `portalSnapshot`.
+// Check: `PortalStart`, `_SPI_execute_plan`, `postquel_start`.
 /// Whether a query's snapshot can be [replaced](RetainedSnapshot::apply_to), which requires it to be the active one. A
 /// non-volatile function may leave its caller's snapshot active instead.
 ///

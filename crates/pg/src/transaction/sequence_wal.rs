@@ -30,6 +30,8 @@ pub fn register() {
     unsafe { pg_sys::CacheRegisterSyscacheCallback(cache, Some(invalidate), pg_sys::Datum::null()) };
 }
 
+// PRIVATE: [wal] Finds the sequences in use by their locks, and the WAL that their values need by their pages' LSNs.
+// Check: `lock_and_open_sequence`, `nextval_internal`.
 /// The end of the last record of the sequences that this transaction has used; `None` if it has used none.
 pub fn required_lsn() -> Option<Lsn> {
     in_use(false).into_iter().map(page_lsn).max()

@@ -12,6 +12,8 @@ guarded! {
     fn GetSerializableTransactionSnapshot(snapshot: pg_sys::Snapshot) -> pg_sys::Snapshot;
 }
 
+// PRIVATE: [session] Registers a serializable transaction again.
+// Check: `ReleasePredicateLocks`, `GetSerializableTransactionSnapshot`.
 /// Registers a transaction that has read nothing again, as one that may write. Its snapshot must then be advanced at least to the present.
 pub fn register_as_writer() {
     assert!(state::is_serializable() && !state::in_parallel_mode());

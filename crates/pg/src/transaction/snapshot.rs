@@ -153,6 +153,8 @@ impl Snap {
         unsafe { (*self.0).speculativeToken }
     }
 
+    // PRIVATE: [snapshot] Stores a label in the `speculativeToken` of an MVCC snapshot.
+    // Check: `CopySnapshot` copies it; only `HeapTupleSatisfiesDirty` sets it.
     /// Ignored for PostgreSQL's static snapshots, from which later ones would inherit it.
     pub fn set_label(self, label: u32) {
         // SAFETY: the snapshot outlives the handle, and belongs to this process.
@@ -219,6 +221,8 @@ thread_local! {
 }
 
 impl LatestMvcc {
+    // PRIVATE: [snapshot] Takes the latest snapshot into its own static structure, also in parallel mode.
+    // Check: `GetLatestSnapshot`, `GetSnapshotData`.
     /// Avoids `GetLatestSnapshot`, which fails in parallel mode and overwrites the snapshot that it returned earlier.
     pub fn take() -> Self {
         SCRATCH.with_borrow_mut(|scratch| {

@@ -39,6 +39,8 @@ pub fn is_read_only() -> bool {
     unsafe { pg_sys::XactReadOnly }
 }
 
+// PRIVATE: [session] Sets `XactReadOnly` without its setting's record.
+// Check: `check_transaction_read_only`; `CommitSubTransaction` and `AbortSubTransaction` restore it.
 /// Lasts until the current subtransaction or transaction ends.
 pub fn set_read_only() {
     // SAFETY: only the main thread uses the variable, and a transaction may become read-only at any time.

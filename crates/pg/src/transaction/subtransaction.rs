@@ -33,6 +33,8 @@ pub fn atomically<R>(body: impl FnOnce() -> R) -> R {
 /// The `lock_timeout` of a probe.
 const PROBE_LOCK_TIMEOUT_MS: c_int = 20;
 
+// PRIVATE: [session] Assigns the variable `LockTimeout` during a probe.
+// Check: `ProcSleep` reads it for each wait.
 /// Runs a read-only `body` in a subtransaction that is always rolled back, to release its locks. A lock wait fails with
 /// an error that [`is_locked`] recognizes.
 pub fn probe<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {

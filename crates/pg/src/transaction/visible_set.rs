@@ -87,6 +87,8 @@ impl VisibleSet {
         (self.running.len() <= unsafe { pg_sys::GetMaxSnapshotXidCount() } as usize).then_some(self)
     }
 
+    // PRIVATE: [snapshot] Builds an MVCC snapshot from a static one and Orochi's own arrays.
+    // Check: `CopySnapshot`, `XidInMVCCSnapshot`; new fields of `SnapshotData`.
     /// A new snapshot with the current command ID.
     pub fn retain(&self) -> RetainedSnapshot {
         let mut data = with_current(|current| *current);
@@ -96,6 +98,9 @@ impl VisibleSet {
         unsafe { RetainedSnapshot::register(&raw mut data) }
     }
 
+    // PRIVATE: [snapshot] Overwrites `xmax`, `xip`, `xcnt`, `subxip`, `subxcnt` and `suboverflowed` in active and
+    // registered snapshots. All isolation across nodes rests on it.
+    // Check: `xmin_cmp`, `FreeSnapshot`, `SerializeSnapshot`, `XidInMVCCSnapshot`.
     /// Makes an active or registered snapshot see this set, which must include what it has seen so far.
     ///
     /// Its xmin stays, because PostgreSQL orders the registered snapshots by it. An older xmin is only conservative.
@@ -149,6 +154,8 @@ impl ExportedSet {
         Some(Self { xmin: xmin.to_u32(), xmax: xmax.to_u32(), running, hidden })
     }
 
+    // PRIVATE: [snapshot] Passes a fake `PGPROC` to the process array, to lower a standby backend's xmin.
+    // Check: The fields that `ProcArrayInstallRestoredXmin` reads.
     /// On a standby that has replayed all of the set's commits, as the first snapshot of a transaction. `None` if it would not fit
     /// into the fixed arrays of a parallel worker.
     ///

@@ -8,6 +8,9 @@ use crate::pg_sys;
 pub struct ExactText([c_int; 3]);
 
 impl ExactText {
+    // PRIVATE: [session] Assigns the variables `DateStyle`, `IntervalStyle` and `extra_float_digits` without their
+    // settings' records.
+    // Check: `assign_datestyle`; new hooks of these settings.
     /// Selects formats that parse correctly under any settings.
     pub fn begin() -> Self {
         // SAFETY: only the main thread uses these settings, and only output functions read them.
@@ -32,6 +35,8 @@ impl Drop for ExactText {
 pub struct ExactArrays(bool);
 
 impl ExactArrays {
+    // PRIVATE: [session] Assigns the variable `Array_nulls` without its setting's record.
+    // Check: `array_in`; new hooks of `array_nulls`.
     pub fn begin() -> Self {
         // SAFETY: only the main thread uses the setting, and only array input reads it.
         Self(unsafe { (&raw mut pg_sys::Array_nulls).replace(true) })

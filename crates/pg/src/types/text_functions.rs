@@ -39,6 +39,8 @@ impl TextInput {
         let mut input = Self::of(pg_sys::CSTRINGARRAYOID, -1);
         if delimiter != b',' {
             input.parse(c"{}");
+            // PRIVATE: [executor] Changes the delimiter in the `ArrayMetaState` that the array input function caches.
+            // Check: `array_in`.
             // SAFETY: that call of array_in has cached an `ArrayMetaState`, from which later ones take the delimiter.
             unsafe { (*(*input.function.raw()).fn_extra.cast::<pg_sys::ArrayMetaState>()).typdelim = delimiter as _ };
         }

@@ -37,6 +37,8 @@ pub enum Request {
     },
 }
 
+// PRIVATE: [catalog] Clears `attislocal` in `pg_attribute` and `conislocal` in `pg_constraint` with SQL.
+// Check: `MergeAttributesIntoExisting`, `MergeConstraintsIntoExisting`.
 const MARK_INHERITED: &str = "WITH columns AS (UPDATE pg_attribute SET attislocal = false WHERE attrelid = $1 AND attinhcount > 0 AND attname = ANY ($2))
     UPDATE pg_constraint SET conislocal = false WHERE conrelid = $1 AND coninhcount > 0 AND conname = ANY ($3)";
 
@@ -75,6 +77,8 @@ impl Request {
                     }
                     .raise();
                 }
+                // PRIVATE: [catalog] Sets `relispopulated` of a materialized view.
+                // Check: `SetMatViewPopulatedState`.
                 // SAFETY: the view exists, and `run_here` has locked it exclusively.
                 unsafe { change_class(table, |form| form.relispopulated = *is_populated) };
                 server::next_command();

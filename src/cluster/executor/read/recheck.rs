@@ -27,6 +27,8 @@ pub struct State {
 pub struct Source(*mut CustomScanState);
 
 impl Source {
+    // PRIVATE: [executor] Finds the LockRows node that contains an `EPQState`.
+    // Check: The callers of `EvalPlanQualInit`.
     /// `None` unless the executor state is that of a recheck above a ClusterLock.
     pub fn of(executor: Executor) -> Option<Self> {
         let recheck = field!(executor.es_epq_active)?;
@@ -88,6 +90,8 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
     }
 }
 
+// PRIVATE: [executor] Starts a recheck with the `EPQState` of a LockRows node, and sets its `origslot`.
+// Check: The last steps of `ExecLockRows`.
 /// The row with the latest versions of its parts; none if it no longer qualifies.
 ///
 /// # Safety

@@ -21,6 +21,8 @@ guarded! {
     fn Async_Notify(channel: *const c_char, payload: *const c_char);
 }
 
+// PRIVATE: [layout] Copies the size limit of a notification's payload.
+// Check: `NOTIFY_PAYLOAD_MAX_LENGTH`.
 /// `NOTIFY_PAYLOAD_MAX_LENGTH` of commands/async.c.
 const PAYLOAD_LIMIT: usize = (pg_sys::BLCKSZ - pg_sys::NAMEDATALEN - 128) as usize;
 const PG_NOTIFY: Oid = Oid::from_u32(pg_sys::F_PG_NOTIFY);

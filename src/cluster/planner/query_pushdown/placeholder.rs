@@ -19,6 +19,8 @@ fn subquery_entry(query: Ref<Query>) -> Ref<RangeTblEntry> {
     construct::subquery_entry(query, construct::alias(c"remote", names))
 }
 
+// PRIVATE: [planner] Carries a remote query in the `values_lists` of a subquery's range table entry.
+// Check: `copyObject` copies the field, and `range_table_entry_walker` skips it.
 /// Overwrites a query with its local part, which reads a placeholder for the remote one.
 pub(super) fn install(query: Ref<Query>, Parts { remote, local }: Parts, remote_query: &RemoteQuery) {
     let (carrier, entry) = (subquery_entry(remote), subquery_entry(remote));
@@ -54,6 +56,8 @@ pub fn set_paths(root: Planner, rel: PlannerRel) {
     let key = query.key_filter.as_mut().map(|filter| &mut filter.value);
     query.parameters.iter_mut().chain(key).for_each(|value| *value = root.fold(*value));
     // Without a subroot, `set_plan_references` takes the subquery's tables from its parse tree.
+    // PRIVATE: [planner] Clears a subquery's `subroot`, so that its tables are taken from its parse tree.
+    // Check: `add_rtes_to_flat_rtable`.
     set!(rel, subroot = Nil);
     // The reader depends on the role.
     set!(global, dependsOnRole = true);

@@ -259,6 +259,8 @@ impl Annotation {
         }
     }
 
+    // PRIVATE: [planner] Stores an annotation in the `fdw_private` of a relation that is not foreign.
+    // Check: The planner uses the field only with an `fdwroutine`: `build_join_rel`, `set_foreign_pathlist`.
     /// Everything that the annotation refers to must be allocated in the relation's memory context or above.
     pub fn attach(self, rel: PlannerRel) {
         // SAFETY: the annotation is freed with the relation's memory context.

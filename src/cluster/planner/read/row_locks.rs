@@ -25,6 +25,9 @@ pub(super) fn in_join(root: Planner, rel: PlannerRel) -> Option<Locking> {
     if is_lock(&mark) { Some(Locking::AfterJoin) } else { is_rechecked.then_some(Locking::Reference) }
 }
 
+// PRIVATE: [planner] Sets `isParent` so that the executor skips a row mark, and adds the junk column of a table with
+// partitions.
+// Check: `InitPlan`, `ExecInitLockRows`, `expand_inherited_rtentry`.
 /// Decides when the rows of a distributed table are locked, and adapts its row mark. Before the table is joined.
 pub(super) fn prepare(root: Planner, rel: PlannerRel, has_single_key: bool, has_local_filter: bool) -> Option<Locking> {
     // Makes the executor skip the mark, which it would apply to the parent if no shard is local.

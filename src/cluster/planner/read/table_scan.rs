@@ -402,6 +402,9 @@ fn is_excluded(root: Planner, rel: PlannerRel) -> bool {
     rel.is_dummy() && root.has_contradictory_quals(rel)
 }
 
+// PRIVATE: [planner] Hides a table's `part_scheme` until all paths exist, to prevent partitionwise joins and
+// aggregation.
+// Check: `IS_PARTITIONED_REL`, `make_partition_pruneinfo`.
 /// PostgreSQL would join and aggregate partition by partition, and would miss those on other nodes.
 fn hide_partitioning(root: Planner, rel: PlannerRel) {
     /// Removes the entry when the planner's memory is freed after an error.

@@ -25,6 +25,9 @@ pub fn describe(table: Oid, rel: PlannerRel) {
     }
 }
 
+// PRIVATE: [planner] Sets `isParent` in the row marks of a remote table and its children, so that the executor skips
+// them.
+// Check: `InitPlan`, `ExecInitLockRows`.
 /// Drops the paths for the empty table and its children, and keeps LockRows from looking for rows in the children.
 pub fn discard_local_paths(root: Planner, rel: PlannerRel) {
     rel.mark_dummy();

@@ -47,6 +47,9 @@ impl Drop for Registration {
     }
 }
 
+// PRIVATE: [planner] Returns a placeholder plan that is never executed, and carries its query in an unused range table
+// entry.
+// Check: What `AcquireExecutorLocks`, `ChoosePortalStrategy` and `CommandIsReadOnly` read.
 pub(super) fn placeholder(query: Ref<Query>, route: &Route, options: i32) -> Ref<PlannedStmt> {
     let outputs = if query.is_select() { nodes!(query.targetList) } else { nodes!(query.returningList) };
     let outputs = outputs.items::<pg_sys::TargetEntry>().map(|entry| copy_with!(entry, expr = entry.value().as_null()));
@@ -136,6 +139,8 @@ impl Statement {
     }
 }
 
+// PRIVATE: [planner] Replaces a query's `plannedstmt` at `ExecutorStart`.
+// Check: What `PortalStart`, `ExplainOnePlan` and `_SPI_pquery` read from the original plan.
 /// Replaces the placeholder of a query. Returns the memory of a plan that is for this execution only, or null.
 ///
 /// # Safety

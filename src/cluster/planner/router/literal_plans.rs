@@ -114,6 +114,8 @@ fn with_literals(
         Signature { table, role: server::current_user(), options, invalidations: invalidation::count_with_functions() };
     let pattern = NodeList::of([generic.node(), key]).node()?;
     let found = find(&signature, pattern).or_else(|| add(signature, pattern, plan(generic, key)))?;
+    // PRIVATE: [planner] Carries a statement's literals in an unused range table entry of its plan.
+    // Check: The executor and EXPLAIN ignore such an entry: `InitPlan`, `ExplainPreScanNode`.
     let carrier = make!(
         RangeTblEntry,
         rtekind = EntryKind::Result,
@@ -178,6 +180,8 @@ pub fn has_literals(plan: Ref<PlannedStmt>) -> bool {
     plan_notes::values(plan, Note::Literals).next().is_some()
 }
 
+// PRIVATE: [planner] Replaces a query's `params` at `ExecutorStart`.
+// Check: `standard_ExecutorStart`.
 /// Gives a query that is about to start the literals of its plan as parameters.
 #[pg_guard]
 pub extern "C-unwind" fn bind(query: Ref<QueryDesc>, plan: Ref<PlannedStmt>) {

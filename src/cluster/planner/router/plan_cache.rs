@@ -43,6 +43,8 @@ struct Costs {
     generic: f64,
 }
 
+// PRIVATE: [planner] Repeats the plan cache's choice between custom and generic plans.
+// Check: `choose_custom_plan`, `cached_plan_cost`.
 impl Costs {
     fn prefer_custom(self, destination: Destination) -> bool {
         // The other node chooses its own plans.
@@ -152,6 +154,8 @@ impl PlanCache {
         }
     }
 
+    // PRIVATE: [planner] Adds to the `relationOids` and `invalItems` of a cached plan.
+    // Check: `PlanCacheRelCallback`, `PlanCacheObjectCallback`.
     /// Makes PostgreSQL discard the placeholder when one of these objects changes.
     fn depend_on(&self, relations: NodeList, items: NodeList) {
         let own = self.placeholder;

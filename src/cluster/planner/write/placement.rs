@@ -21,6 +21,9 @@ pub unsafe extern "C-unwind" fn place(plan: *mut PlannedStmt, writes: *mut List)
     if writes.iter().all(|write| write.is_empty()) {
         return control::place(plan);
     }
+    // PRIVATE: [planner] Replaces the ModifyTable nodes of a finished plan, and finds those of CTEs by their order
+    // among the subplans.
+    // Check: `SS_process_ctes`, `ExecInitCteScan`.
     let top = field!(plan.planTree).ok_or_else(unexpected_plan).or_raise();
     // Data-modifying CTEs are planned in their order.
     let subplans = nodes!(plan.subplans);

@@ -36,6 +36,8 @@ impl Lock {
         }
     }
 
+    // PRIVATE: [layout] Builds the lock tags of the advisory lock functions.
+    // Check: `SET_LOCKTAG_INT64`, `SET_LOCKTAG_INT32`.
     /// As in utils/adt/lockfuncs.c.
     fn tag(self) -> locks::Lock {
         match self.key {

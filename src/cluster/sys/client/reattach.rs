@@ -52,6 +52,10 @@ impl Connection {
         Some(stream)
     }
 
+    // PRIVATE: [speed] [Connection handover](docs/internals/cluster.md#connection-handover) replaces libpq's socket
+    // before anything is sent.
+    // Without it: 9x when sessions take turns for one read.
+    // Check: `PQconnectPoll`.
     /// Begins to connect on a detached socket. The caller must check the server's certificate.
     pub fn attach(stream: &TcpStream, uses_tls: bool) -> Option<Self> {
         // libpq insists on opening a socket, which is replaced before anything is sent. These options rule out a second attempt.

@@ -214,6 +214,9 @@ pub fn adopt(taken: &Taken, advance: Advance) -> Result<bool, OrochiError> {
             heap::check_serializable_write(OpenRel::table(table, LockMode::AccessShare).rel(), None);
         }
     }
+    // PRIVATE: [snapshot] Advances the transaction's snapshot after PostgreSQL has taken it, and before any query has
+    // used it.
+    // Check: `GetTransactionSnapshot`, `GetSerializableTransactionSnapshot`.
     taken.overwrite(snapshot);
     let newest_commit = commit_order::read(Timeline::newest_commit).min(taken.timestamp);
     SEEN.set(Some(Seen { timestamp: taken.timestamp, newest_commit }));

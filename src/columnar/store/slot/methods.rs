@@ -19,6 +19,8 @@ thread_local! {
     static REQUESTS: Cell<u64> = const { Cell::new(0) };
 }
 
+// PRIVATE: [executor] Extends heap tuple slots, and reuses their operations on a larger structure.
+// Check: `TTSOpsHeapTuple`, `tts_heap_materialize`.
 #[inline]
 pub fn ops() -> *const TupleTableSlotOps {
     OPS.get_or_init(|| {
@@ -38,6 +40,8 @@ pub fn ops() -> *const TupleTableSlotOps {
     })
 }
 
+// PRIVATE: [executor] Counts requests for slot operations, to tell whether a starting plan scans a columnar table.
+// Check: Every scan node calls `table_slot_callbacks` when it is initialized, as in `ExecInitIndexScan`.
 /// The operations for `slot_callbacks`.
 pub fn request_ops() -> *const TupleTableSlotOps {
     REQUESTS.set(REQUESTS.get() + 1);

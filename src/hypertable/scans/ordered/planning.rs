@@ -83,6 +83,8 @@ pub unsafe extern "C-unwind" fn consider(root: *mut PlannerInfo, rel: *mut RelOp
     if rel.is_base() && rel.nparts > 0 && stops_early(root) && is_suitable(root, rel) == Some(true) {
         let entry = root.entry(rel);
         entry.set_covered_tables([entry.relid]);
+        // PRIVATE: [planner] Clears `inh` while a table's `RelOptInfo` is built, so that it is not expanded.
+        // Check: `add_other_rels_to_query`, `set_rel_size`.
         set!(entry, inh = false);
     }
 }
@@ -173,6 +175,8 @@ pub unsafe extern "C-unwind" fn set_paths(root: *mut PlannerInfo, rel: *mut RelO
     chunks.iter().for_each(|chunk| lock_relation(*chunk, LockMode::AccessShare));
     let (tuples, rows) = sample(root, rel, table.rel(), &chunks, &conditions);
     entry.set_covered_tables([]);
+    // PRIVATE: [planner] Sets `inh` again for a table that was not expanded.
+    // Check: Its later readers, such as `examine_simple_variable`.
     set!(entry, inh = true);
     if is_empty {
         return;

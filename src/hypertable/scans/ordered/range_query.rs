@@ -28,6 +28,8 @@ pub fn restrict(query: Ref<Query>, span: Span, limit: usize) -> Ref<Query> {
     query
 }
 
+// PRIVATE: [planner] Plans and runs a query without the planner and executor hooks, also those of other extensions.
+// Check: New steps in `planner`, `ExecutorStart` and `standard_ExecutorRun`.
 /// Consumes a query, with the snapshot and parameters of `outer`. The plan is left in the current memory context.
 pub fn run(query: Ref<Query>, outer: Executor, row: &mut dyn FnMut(Slot)) {
     let (text, parameters) = (outer.es_sourceText, outer.es_param_list_info);

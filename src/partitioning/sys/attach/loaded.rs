@@ -70,6 +70,9 @@ pub fn without_validation(parent: Oid, table: Oid, bound: &str, attach: impl FnO
     }
 }
 
+// PRIVATE: [catalog] Adds a partition's bound as a valid check constraint without a scan, so that attaching skips its
+// own.
+// Check: `AddRelationNewConstraints`, `QueuePartitionConstraintValidation`.
 fn add_bound_constraint(parent: Oid, table: Oid, bound: &str) {
     let open =
         [OpenRel::table(parent, LockMode::ShareUpdateExclusive), OpenRel::table(table, LockMode::AccessExclusive)];
@@ -101,6 +104,8 @@ pub fn drop_derived_key(constraint: Oid) {
     drop_derived(constraints::CATALOG.into(), constraint);
 }
 
+// PRIVATE: [catalog] Deletes the dependencies that tie a partition's copy of an object to its parent.
+// Check: `DetachPartitionFinalize`, `DropClonedTriggersFromPartition`.
 /// The same for any partition's copy of an object.
 pub fn drop_derived(catalog: Oid, object: Oid) {
     use pg_sys::DependencyType::{DEPENDENCY_INTERNAL, DEPENDENCY_PARTITION_PRI, DEPENDENCY_PARTITION_SEC};

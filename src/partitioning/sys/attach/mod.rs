@@ -115,6 +115,9 @@ fn hide_foreign_keys(table: Oid) {
     empty_list(table);
 }
 
+// PRIVATE: [relcache] Hides foreign keys in `rd_fkeylist` and `rd_fkeyvalid` while an empty partition is attached, so
+// that referenced tables stay writable.
+// Check: `CloneFkReferencing` uses `RelationGetFKeyList`.
 /// Sets the list of a table's foreign keys, which PostgreSQL makes when it first needs it, to an empty one. Nothing is freed: the list belongs
 /// to the entry of the relation cache.
 fn empty_list(table: Oid) {
@@ -132,6 +135,8 @@ fn empty_list(table: Oid) {
     HIDDEN_TABLE.set(hidden);
 }
 
+// PRIVATE: [catalog] Creates a partition's foreign key, with its dependencies and triggers.
+// Check: The constraints and triggers that `CloneFkReferencing` creates.
 /// Gives a partition the constraint and the triggers of a foreign key.
 fn copy_to(key: &ForeignKey, parent: Oid, partition: Oid) {
     use pg_sys::DependencyType::{DEPENDENCY_PARTITION_PRI, DEPENDENCY_PARTITION_SEC};

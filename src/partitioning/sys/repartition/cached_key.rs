@@ -33,6 +33,8 @@ pub(super) fn restore_kind_on_rollback(table: Rel) {
     reload_with(table, true);
 }
 
+// PRIVATE: [relcache] Discards a changed partition key, and restores `relkind` on rollback.
+// Check: What a rebuild preserves in `RelationClearRelation` and `RelationRebuildRelation`.
 fn reload_with(table: Rel, was_ordinary: bool) {
     let entry = table.raw();
     // SAFETY: called while the entry exists: it is open, or still owns its key. A statement that used the key has ended or been aborted.
@@ -94,6 +96,8 @@ pub fn without_columns(tables: &[Oid], body: impl FnOnce()) {
     body();
 }
 
+// PRIVATE: [relcache] Sets `partnatts` to 0, to hide the partition key from the check of unique indexes.
+// Check: `DefineIndex`.
 /// Hides the keys that an invalidation has freed. DDL requires that its table is closed, so the entries cannot be pinned.
 fn hide() {
     // SAFETY: reads a variable of this process. A backend that is terminated exits without unwinding.

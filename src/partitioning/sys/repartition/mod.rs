@@ -33,6 +33,8 @@ impl Strategy {
     }
 }
 
+// PRIVATE: [catalog] Turns a table and its indexes into partitioned ones, and keeps their OIDs.
+// Check: `DefineRelation`, `heap_create`.
 /// Partitions a table by a column, or by [`CONSTANT_KEY`] for column 0, and discards its rows. It must be locked exclusively, unused,
 /// and have no feature that partitioned tables lack. Errors name `function`.
 pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, function: &CStr) {
@@ -68,6 +70,8 @@ pub fn partition_by(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, 
     cached_key::restore_kind_on_rollback(OpenRel::table(table, LockMode::NoLock).rel());
 }
 
+// PRIVATE: [catalog] Replaces a table's partition key and the dependencies of its columns.
+// Check: `StorePartitionKey`.
 /// Gives a partitioned table another key. It must have no partitions, and be locked as for [`partition_by`].
 pub fn replace_key(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, function: &CStr) {
     let open = OpenRel::table(table, LockMode::NoLock);
@@ -83,6 +87,8 @@ pub fn replace_key(table: Oid, strategy: Strategy, column: pg_sys::AttrNumber, f
     cached_key::reload(open.rel());
 }
 
+// PRIVATE: [catalog] Sets `attidentity` in the partitions of a table that was just attached.
+// Check: `MergeAttributesIntoExisting`, `ATExecDropIdentity`.
 /// Marks the identity columns of a table that was just attached in its own partitions too, which must be locked. Since version 17
 /// PostgreSQL marks only the table, and then fails to detach it.
 pub fn inherit_identity_columns(table: Oid) {
@@ -125,6 +131,9 @@ unsafe fn remove_statistics(table: Rel, indexes: &[Oid]) {
     }
 }
 
+// PRIVATE: [catalog] Removes a relation's storage from `pg_class`, and changes its kind there and in the relation
+// cache.
+// Check: `heap_create`, `AddNewRelationTuple`.
 /// Drops the files of a relation, and gives it a kind without storage.
 ///
 /// # Safety

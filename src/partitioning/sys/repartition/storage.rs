@@ -20,6 +20,8 @@ pub fn lock_unused(table: Oid, function: &CStr) -> OpenRel {
     open
 }
 
+// PRIVATE: [catalog] Empties a table by the steps of TRUNCATE, without its checks and triggers.
+// Check: `ExecuteTruncateGuts`.
 /// Empties a table or materialized view, but not its children, whatever references it.
 pub fn clear(table: Oid, function: &CStr) {
     let open = lock_unused(table, function);
@@ -36,6 +38,8 @@ pub fn clear(table: Oid, function: &CStr) {
     }
 }
 
+// PRIVATE: [catalog] Turns an empty partitioned table and its indexes into ordinary ones.
+// Check: `DefineRelation`, `heap_create_with_catalog`.
 /// Turns a partitioned table without partitions into an empty table of this access method.
 pub fn unpartition(table: Oid, method: Oid, function: &CStr) {
     let open = lock_unused(table, function);

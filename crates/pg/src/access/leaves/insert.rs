@@ -39,6 +39,9 @@ fn free_place(leaf: &Locked, key: Key) -> Option<u16> {
     (belongs && is_new && available >= size_of::<Entry>() + size_of::<pg_sys::ItemIdData>()).then_some(number)
 }
 
+// PRIVATE: [speed] Writes the leaves of a storage index, and nbtree's WAL record.
+// Without it: Writes alone: 1.26x for INSERTs into the row store.
+// Check: `_bt_insertonpg`, `btree_xlog_insert`.
 /// # Safety
 /// The leaf must be one of the index and locked exclusively, and the entry belong at the number.
 unsafe fn add(index: Rel, leaf: &Locked, mut number: u16, mut entry: Entry) -> bool {

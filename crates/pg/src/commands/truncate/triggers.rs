@@ -45,6 +45,8 @@ impl Suspended {
         self.0.iter().for_each(|(table, name, state)| set_state(*table, name, *state));
     }
 
+    // PRIVATE: [executor] Fires AFTER TRUNCATE triggers with an executor state that only lists their table.
+    // Check: `ExecuteTruncateGuts`, `ExecGetTriggerResultRel`.
     /// Fires the AFTER TRUNCATE triggers of the tables, once they are restored.
     pub fn fire(&self) {
         for triggers in self.0.chunk_by(|a, b| a.0 == b.0) {

@@ -38,6 +38,8 @@ pub fn read<T>(index: Btree, block: BlockNumber, take: impl FnOnce(&[u8]) -> T) 
     }
 }
 
+// PRIVATE: [wal] Reserves block 0 of a B-tree's file before the build.
+// Check: `_bt_uppershutdown` writes the metapage there without shared buffers.
 /// Reserves block 0 of an empty file. It bypasses shared buffers, as the build does when it writes the metapage there.
 pub fn reserve_metapage(index: Btree) {
     /// Aligned for direct I/O.
@@ -57,6 +59,8 @@ pub fn reserve_metapage(index: Btree) {
     }
 }
 
+// PRIVATE: [wal] Stores [packed runs](docs/internals/packed-indexes.md) in unlinked B-tree pages.
+// Check: `btvacuumpage` neither changes nor recycles them.
 /// Overwrites an extra page, or appends one to an index that this process is building.
 pub fn write(index: Btree, block: Option<BlockNumber>, data: &[u8]) {
     assert!(data.len() <= CAPACITY);

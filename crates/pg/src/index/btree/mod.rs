@@ -158,6 +158,8 @@ impl<'r> Btree<'r> {
         unsafe { pg_sys::index_deform_tuple(tuple, self.0.desc(), into.datums.as_mut_ptr(), into.nulls.as_mut_ptr()) }
     }
 
+    // PRIVATE: [wal] Calls `btgettuple` directly, and clears `ignore_killed_tuples` to find dead entries too.
+    // Check: `index_getnext_tid`, `_bt_readpage`.
     /// Passes `each` the TIDs that the tree has for a key, in ascending order, including those marked dead.
     pub fn search(self, table: Rel, key: &impl Entry, mut each: impl FnMut(Tid)) {
         let _scratch = ScratchContext::enter();

@@ -34,6 +34,9 @@ pub fn patch<R>(index: Rel, block: u32, edit: impl FnOnce(&[u8], &mut Patch) -> 
     patch_pages(index, index.needs_wal(), [block], |[page], [patch]| edit(page, patch))
 }
 
+// PRIVATE: [speed] Assembles generic WAL records.
+// Without it: Estimated: 1.4x for an HNSW insert.
+// Check: `applyPageRedo`.
 /// Changes distinct pages atomically, locking them in the given order. An index build may omit WAL and call [`super::log_all`].
 pub fn patch_pages<const N: usize, R>(
     index: Rel,

@@ -23,6 +23,8 @@ fn slot(index: Rel, block: u32) -> &'static AtomicI32 {
     &BUFFERS[index.oid().to_u32().wrapping_mul(0x9e37_79b9).wrapping_add(block) as usize % SLOTS]
 }
 
+// PRIVATE: [wal] Reads a buffer's usage count from its header, to choose how to pin it.
+// Check: Whether `ReadRecentBuffer` raises that count; `BUF_USAGECOUNT_MASK`.
 #[inline]
 pub fn pin(index: Rel, block: u32) -> Buffer {
     let slot = slot(index, block);
@@ -61,6 +63,9 @@ pub struct Peeker<'r> {
     file: Option<[u32; 4]>,
 }
 
+// PRIVATE: [speed] Reads buffers without a pin.
+// Without it: 1.7x for an HNSW search.
+// Check: `BufferAlloc`, `TerminateBufferIO`; the width of the buffer state.
 impl<'r> Peeker<'r> {
     #[inline]
     pub fn new(index: Rel<'r>) -> Self {
@@ -113,6 +118,8 @@ fn is_popular(state: u32) -> bool {
     state >> pg_sys::BUF_USAGECOUNT_SHIFT & 0xf >= MIN_USAGE_COUNT
 }
 
+// PRIVATE: [relcache] Counts a buffer hit in the entry's pending statistics.
+// Check: `pgstat_count_buffer_read`, `pgstat_count_buffer_hit`.
 /// Counts a buffer hit in `pg_statio_all_indexes`.
 #[inline]
 fn count_hit(index: Rel) {

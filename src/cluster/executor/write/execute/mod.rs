@@ -79,6 +79,8 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, _estate: *mut ESta
     state.scope = Some(scope);
     if !state.plan.statement.canSetTag {
         // A writable CTE runs even if nobody reads it.
+        // PRIVATE: [executor] Adds a custom scan to `es_auxmodifytables`, so that an unread writable CTE runs.
+        // Check: `ExecPostprocessPlan` only calls `ExecProcNode` on the members.
         // SAFETY: ExecutorFinish only calls ExecProcNode on the members of this list, and the node lives until then.
         unsafe { (*executor.raw()).es_auxmodifytables = pg_sys::lcons(node.raw().cast(), executor.es_auxmodifytables) };
     }
