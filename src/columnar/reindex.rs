@@ -53,6 +53,8 @@ pub extern "C-unwind" fn before_commit() {
     NEW.set(new);
 }
 
+// PRIVATE: [relcache] Replaces `aminsert` during a concurrent rebuild of a storage index.
+// Check: The order of transactions in `ReindexRelationConcurrently`.
 /// Installs [`insert`] in an invalid index that may belong to a storage relation; false for any other relation.
 fn prepare(index: Rel) -> bool {
     // SAFETY: the relation is open, and has a routine if it is an index. `insert` passes its calls on to the original.

@@ -24,8 +24,12 @@ thread_local! {
     static CHECKED_VERSION: Cell<Option<(Oid, RowNumber)>> = const { Cell::new(None) };
 }
 
+// PRIVATE: [speed] Replaces two B-tree callbacks for [hot rows](docs/internals/storage.md#hot-rows).
+// Without it: 2.3x for 200 updates of a row.
+// Check: `_bt_check_unique`; only UPDATE passes `indexUnchanged` to `ExecInsertIndexTuples`.
 /// Replaces the functions of an open index of a columnar table, if it is one that foreign keys could refer to.
-// Not inlined, so that its callbacks have one address.
+///
+/// Not inlined, so that its callbacks have one address.
 #[inline(never)]
 pub fn adopt(index: Rel) {
     let insert: pg_sys::aminsert_function = Some(insert_entry);
@@ -136,6 +140,8 @@ unsafe extern "C-unwind" fn walk(scan: IndexScanDesc) -> Walk {
     }
 }
 
+// PRIVATE: [layout] Takes the upper half of a scan key's flags for the B-tree's own.
+// Check: `SK_BT_REQFWD` and its neighbors in `nbtree.h`.
 /// Whether the scan has exactly one equality for each key column.
 ///
 /// # Safety

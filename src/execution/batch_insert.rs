@@ -40,6 +40,8 @@ fn fills_new_table(query: Ref<QueryDesc>) -> bool {
     field!(query.dest).is_some_and(|to| matches!(to.mydest, CommandDest::DestIntoRel | CommandDest::DestTransientRel))
 }
 
+// PRIVATE: [executor] Takes the place of an insertion's input, and reads the OID of a new table from the slot.
+// Check: `ExecModifyTable`, `intorel_receive`.
 /// # Safety
 /// `query` must have started, and not have run.
 #[pg_guard]

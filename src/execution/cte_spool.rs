@@ -76,6 +76,9 @@ pub struct SpoolReader {
 }
 
 impl SpoolReader {
+    // PRIVATE: [speed] Answers the calls of a CTE's plan from a spool.
+    // Without it: The tuplestore takes 7 to 15 times as long as the rest of a query.
+    // Check: `CteScanNext`.
     /// `node` must come from [`producer`], and all of its columns must have a kind.
     pub fn open(node: ExecNode, kinds: &[Option<Kind>]) -> Self {
         let create = || {

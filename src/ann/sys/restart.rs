@@ -172,6 +172,9 @@ pub(super) unsafe fn is_volatile(root: *mut PlanState, with_quals: bool) -> bool
     found
 }
 
+// PRIVATE: [executor] Answers the calls of a Limit's input from a buffer, reads the Limit's position, and recognizes a
+// cursor by the active portal.
+// Check: `ExecLimit`, `recompute_limits`, `PerformCursorOpen`.
 /// Connects scans to their Limit node, and buffers its input if they may have to run again.
 ///
 /// # Safety

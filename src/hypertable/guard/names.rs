@@ -31,6 +31,8 @@ pub unsafe fn concerns(plan: *const PlannedStmt) -> bool {
     unsafe { super::concerns(plan) || Command::of((*plan).commandType) != Command::Select && !map::is_absent() }
 }
 
+// PRIVATE: [executor] Wraps ModifyTable nodes, to translate their errors.
+// Check: `ExecModifyTable` is the method of all of them.
 /// Wraps the ModifyTable nodes of partitioned tables, so that their errors name the hypertable's constraints.
 ///
 /// # Safety

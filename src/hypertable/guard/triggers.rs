@@ -27,6 +27,8 @@ thread_local! {
     static WRAPPED: PerTransaction<HashMap<*mut FmgrInfo, WrappedTrigger>> = PerTransaction::default();
 }
 
+// PRIVATE: [executor] Fills `ri_TrigFunctions` before the first call, and diverts those functions.
+// Check: `ExecCallTriggerFunc`.
 /// Wraps the BEFORE UPDATE row triggers of a statement; false if there are none. `column` is the hypertable's time column.
 ///
 /// # Safety

@@ -35,6 +35,9 @@ pub fn register() {
     }
 }
 
+// PRIVATE: [catalog] Relies on an autovacuum worker committing a transaction after it shows in `pg_stat_activity` and
+// before it lists the tables.
+// Check: `InitPostgres`, `do_autovacuum`, `extract_autovac_opts`.
 /// A worker's first transaction is that of its login. It ends before the worker lists the tables, and after conversions can see it.
 extern "C-unwind" fn at_transaction_event(event: Event) {
     if event == Event::PreCommit && IS_STARTING.replace(false) {

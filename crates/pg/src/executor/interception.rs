@@ -5,6 +5,8 @@ use crate::pg_sys::{PlanState, TupleTableSlot};
 
 pub type NextRow = unsafe extern "C-unwind" fn(*mut PlanState) -> *mut TupleTableSlot;
 
+// PRIVATE: [executor] Replaces a node's `ExecProcNodeReal`.
+// Check: `ExecProcNodeFirst`, `ExecProcNodeInstr`.
 /// Replaces a node's method within its instrumentation, so that EXPLAIN counts the rows of `wrapper`. Returns the previous method.
 ///
 /// # Safety
@@ -21,6 +23,8 @@ pub struct Interception {
     replacement: NextRow,
 }
 
+// PRIVATE: [executor] Replaces a node's `ExecProcNode`, and restores it for each of the node's own calls.
+// Check: `ExecProcNodeFirst`.
 impl Interception {
     /// # Safety
     /// The node must not be running, and must outlive all calls of [`Self::bypass`]. `replacement` must return null or a slot that the

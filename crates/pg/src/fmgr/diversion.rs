@@ -16,6 +16,8 @@ thread_local! {
     static PENDING: RefCell<Vec<Diversion>> = const { RefCell::new(Vec::new()) };
 }
 
+// PRIVATE: [executor] Replaces a function's entry point, `fn_addr`.
+// Check: `fmgr_security_definer` reads it after the hook; `ExecCallTriggerFunc` keeps it.
 /// Replaces the entry point for all further calls, and returns the previous one.
 ///
 /// # Safety
@@ -28,6 +30,8 @@ pub unsafe fn divert(function: *mut FmgrInfo, replacement: EntryPoint) -> Option
     Some(original)
 }
 
+// PRIVATE: [executor] Diverts one call from within `fmgr_hook`.
+// Check: `fmgr_security_definer` reports an abort for every call that fails after the start event.
 /// The same for one call. `replacement` must begin with [`resume`]. Raises nothing.
 ///
 /// # Safety

@@ -29,6 +29,8 @@ pub fn support_code(index: Rel, number: u16) -> i32 {
     }
 }
 
+// PRIVATE: [relcache] Points an index's `rd_indam` at a copy in its `rd_indexcxt`.
+// Check: `InitIndexAmRoutine`, `RelationReloadIndexInfo`, `RelationDestroyRelation`.
 /// Gives an open index an access method routine of its own, as changed by `edit`, until its cache entry is rebuilt.
 ///
 /// The original is not written to, because from PostgreSQL 19 on all indexes of an access method share it.

@@ -18,6 +18,8 @@ pub extern "C-unwind" fn watches(function: Oid) -> bool {
         && !function_language::is_compiled(function)
 }
 
+// PRIVATE: [executor] Diverts the calls of trigger functions.
+// Check: `fmgr_security_definer`.
 /// # Safety
 /// `function` must be that of the hook's start event, and no other function may be called before it.
 pub unsafe fn divert(function: *mut FmgrInfo) {
@@ -35,6 +37,8 @@ extern "C-unwind" fn substitute(class: &mut FormData_pg_class) -> bool {
     placement::table_of_shard(class.oid).and_then(relations::class).map(|table| *class = table).is_some()
 }
 
+// PRIVATE: [executor] Passes triggers a copy of the shard's `RelationData` with the table's name.
+// Check: What procedural languages do with `tg_relation`.
 /// Not guarded: it owns nothing, and an error also ends the use of the trigger's data.
 unsafe extern "C-unwind" fn call_for_table(call: pg_sys::FunctionCallInfo) -> Datum {
     // SAFETY: the context is checked to be a trigger's. The copy keeps the row descriptor of the shard, which stays open during the call.

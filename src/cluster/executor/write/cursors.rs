@@ -120,6 +120,8 @@ fn hidden(top: ExecNode, is_wanted: impl Fn(&[u8]) -> bool) -> Vec<usize> {
         .collect()
 }
 
+// PRIVATE: [executor] Wraps the top node of a cursor, to keep its current row.
+// Check: `ExecutePlan` removes hidden columns afterwards.
 /// Tracks the current row of such a cursor. The portal receives rows without hidden columns, and stores none.
 ///
 /// # Safety

@@ -62,6 +62,8 @@ fn before_execution(function: Oid) {
     }
 }
 
+// PRIVATE: [executor] Relies on the execute hook running before `needs_fmgr_hook`.
+// Check: `ExecInitFunc`, `inline_function`.
 /// True also prevents inlining. DDL needs that to find an expression immutable, but elsewhere the literals in a function's body
 /// could evaluate domain constraints unnoticed.
 #[pg_guard]
@@ -72,6 +74,8 @@ pub extern "C-unwind" fn intercepts(function: Oid) -> bool {
     !(may_inline && PgProc::new(function).is_some_and(|found| found.prolang() == Oid::from_u32(headers::SQLlanguageId)))
 }
 
+// PRIVATE: [executor] Overwrites `rng_subdiff_finfo` in the type cache.
+// Check: `load_rangetype_info`.
 /// Looks up the `subtype_diff` functions of range types again. GiST calls them through the type cache, which outlives operations.
 pub(super) fn intercept_range_functions() {
     if Scope::unswitched().is_none_or(|scope| scope.owner == server::current_user()) {
@@ -96,6 +100,8 @@ pub(super) fn intercept_range_functions() {
     }
 }
 
+// PRIVATE: [executor] Diverts the calls of user functions, to switch to the table's owner.
+// Check: When `fmgr_security_definer` applies and undoes SET clauses.
 /// Diverts the call. Switching at the start and end events would not nest with a function's SET clauses, which PostgreSQL
 /// applies before the one and undoes before the other.
 ///

@@ -49,6 +49,8 @@ pub extern "C-unwind" fn watches(function: Oid) -> bool {
     !participant::is_active() && Declaration::of(function).is_some()
 }
 
+// PRIVATE: [executor] Diverts the calls of distributed functions.
+// Check: `fmgr_security_definer`.
 /// # Safety
 /// `function` must be that of the hook's start event, and no other function may be called before it.
 pub unsafe fn divert(function: *mut FmgrInfo) {
