@@ -13,7 +13,7 @@ mod index_build;
 mod inspect;
 pub mod mover;
 mod options;
-pub mod packed;
+mod packed;
 pub mod read;
 pub mod reindex;
 pub mod rewrites;

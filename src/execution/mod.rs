@@ -13,7 +13,7 @@
 mod append_input;
 mod batch_bytes;
 pub mod batch_insert;
-mod batch_node;
+pub mod batch_node;
 pub mod batch_path;
 mod batch_source;
 mod batch_store;
@@ -28,7 +28,7 @@ mod explain_fallback;
 mod expression;
 pub mod field_pushdown;
 pub mod jit;
-pub mod memory;
+mod memory;
 mod node_map;
 pub mod packed_scan;
 pub mod ranks;

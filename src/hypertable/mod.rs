@@ -17,7 +17,7 @@
 mod access_method;
 mod by_age;
 mod chunk;
-pub mod chunk_requests;
+mod chunk_requests;
 mod compress;
 pub mod continuous;
 mod convert;
@@ -37,7 +37,7 @@ mod next_chunk;
 pub mod now;
 pub mod scans;
 pub mod settings;
-pub mod span;
+mod span;
 mod sql;
 pub mod stale_plans;
 mod time_argument;

@@ -1,6 +1,6 @@
 //! Health checks. Subsystems register them, and each finding has a cause and a repair.
 
-pub mod certificates;
+pub(super) mod certificates;
 pub mod indexes;
 mod memory;
 pub mod pages;

@@ -32,7 +32,7 @@ mod supervisor;
 mod sys;
 mod target_ddl;
 mod transfer;
-pub(crate) mod transform;
+pub mod transform;
 mod warnings;
 mod write;
 

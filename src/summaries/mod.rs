@@ -5,7 +5,7 @@
 
 mod accessors;
 mod aggregates;
-mod call;
+pub mod call;
 mod errors;
 mod io;
 

@@ -23,9 +23,9 @@ mod process;
 pub mod registry;
 pub mod services;
 pub mod settings;
-pub mod slot;
+mod slot;
 mod sql;
-pub mod watch;
+mod watch;
 mod watcher;
 pub mod xid_history;
 

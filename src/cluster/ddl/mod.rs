@@ -9,15 +9,15 @@
 
 pub mod call_propagation;
 pub mod conversion;
-pub mod ddl_propagation;
+pub(super) mod ddl_propagation;
 pub mod dump;
-pub mod group;
+pub(super) mod group;
 mod health;
-pub mod key;
+pub(super) mod key;
 pub mod part_schema;
 pub mod partitions;
 pub mod recreate;
-pub mod replication;
+pub(super) mod replication;
 mod schema_sync;
 pub mod shard_hiding;
 mod sql;

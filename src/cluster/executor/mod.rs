@@ -6,8 +6,8 @@
 //! - [`newest_chunks`]: limits a query for the newest rows to few chunks. [`row_location`]: where a result row is stored.
 
 pub mod exchange;
-pub mod newest_chunks;
+pub(super) mod newest_chunks;
 pub mod read;
-pub mod remote_query;
-pub mod row_location;
+pub(super) mod remote_query;
+pub(super) mod row_location;
 pub mod write;

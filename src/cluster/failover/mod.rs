@@ -5,7 +5,7 @@
 
 mod archive;
 mod commands;
-pub mod executor;
+pub(super) mod executor;
 pub mod fence;
 mod findings;
 mod maintenance;
@@ -13,8 +13,8 @@ mod managed_settings;
 mod probe;
 mod repair;
 mod replay;
-pub mod slots;
-pub mod status;
+pub(super) mod slots;
+pub(super) mod status;
 
 use orochi_raft::failover::{Instructions, controller};
 use orochi_raft::state::MemberId;

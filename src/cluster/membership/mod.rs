@@ -8,17 +8,17 @@
 //! - [`configuration`]: cluster-wide settings.
 
 mod audit;
-pub mod changes;
-pub mod client;
+pub(super) mod changes;
+pub(super) mod client;
 pub mod configuration;
-pub mod directory;
-pub mod groups;
+pub(super) mod directory;
+mod groups;
 mod health;
-pub mod link;
-pub mod resume;
+pub(super) mod link;
+pub(super) mod resume;
 mod sql;
-pub mod upgrade;
-pub mod view;
+pub(super) mod upgrade;
+pub(super) mod view;
 mod worker;
 
 pub use changes::{Tables, set_tables};

@@ -13,5 +13,5 @@ pub mod part;
 pub mod placement;
 pub mod removal;
 pub mod settings;
-pub mod shard_pruning;
+pub(super) mod shard_pruning;
 pub mod stream;

@@ -7,12 +7,12 @@
 //! - [`relay`]: nested statements, which pass through the coordinator. [`callback`]: other requests to it.
 //! - [`reuse`]: serving another session.
 
-pub mod backend;
-pub mod callback;
+pub(super) mod backend;
+pub(super) mod callback;
 pub mod guards;
 mod handshake;
-pub mod protocol;
-pub mod relay;
+pub(super) mod protocol;
+pub(super) mod relay;
 pub mod reuse;
 
 pub use backend::{is_active, nodes, notify, owns_transactions, registry, wants_consistent_reads};

@@ -16,14 +16,14 @@
 //! - [`statistics`]: copies the statistics of unsharded tables from their nodes.
 
 pub mod changing_keys;
-pub mod colocation;
-pub mod deparse;
-pub mod function_effects;
+pub(super) mod colocation;
+pub(super) mod deparse;
+pub(super) mod function_effects;
 mod query_pushdown;
 mod read;
 pub mod router;
 pub mod shippable;
-pub mod statistics;
+pub(super) mod statistics;
 pub mod write;
 
 pub use read::row_locks::add_lock_nodes;

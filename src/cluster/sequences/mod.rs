@@ -5,5 +5,5 @@
 
 pub mod calls;
 pub mod ddl;
-pub mod home;
-pub mod values;
+pub(super) mod home;
+pub(super) mod values;

@@ -8,11 +8,11 @@
 //! - [`advisory`]: advisory locks. [`notifications`]: LISTEN and NOTIFY. [`statements`]: their utility statements.
 
 mod advisory;
-pub mod backend_state;
+pub(super) mod backend_state;
 pub mod hosted;
 pub mod large_objects;
 mod notifications;
-pub mod object_ids;
+pub(super) mod object_ids;
 pub mod redirect;
 pub mod running_trigger;
 pub mod statements;

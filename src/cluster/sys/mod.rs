@@ -7,13 +7,13 @@
 
 pub mod analysis;
 pub mod client;
-pub mod deparsed;
-pub mod hidden;
+pub(super) mod deparsed;
+pub(super) mod hidden;
 pub mod inherited;
 pub mod listing;
-pub mod nested_query;
-pub mod prepared;
+pub(super) mod nested_query;
+pub(super) mod prepared;
 pub mod privileges;
 pub mod rules;
-pub mod text_query;
-pub mod trigger_depth;
+pub(super) mod text_query;
+pub(super) mod trigger_depth;

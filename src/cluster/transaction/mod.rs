@@ -16,13 +16,13 @@
 //! - [`events`]: savepoints. [`constraints`]: SET CONSTRAINTS. [`unseen`]: writes that a backend of the transaction cannot see.
 //! - [`deadlock`], [`waits`]: distributed deadlock detection.
 
-pub mod commit_order;
+pub(super) mod commit_order;
 pub mod constraints;
-pub mod ddl_lock;
-pub mod deadlock;
+pub(super) mod ddl_lock;
+pub(super) mod deadlock;
 mod decision;
 mod durability;
-pub mod events;
+pub(super) mod events;
 mod health;
 mod name;
 mod recovery;
@@ -33,7 +33,7 @@ pub mod snapshot;
 mod stamps;
 mod supervisor;
 pub mod unseen;
-pub mod waits;
+pub(super) mod waits;
 
 pub use settle::require_settled;
 pub use supervisor::supervise;

@@ -1,10 +1,10 @@
 //! Packed indexes: the entries of a B-tree build, as an immutable tree of compressed runs in the index's own file
 //! (docs/internals/packed-indexes.md).
 
-pub mod cursor;
-pub mod merge;
+pub(super) mod cursor;
+pub(super) mod merge;
 mod verify;
-pub mod writer;
+pub(super) mod writer;
 
 use super::store::key::RowNumber;
 use super::store::metapage;

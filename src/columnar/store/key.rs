@@ -1,6 +1,6 @@
 //! Row numbers and the keys under which a table's storage relation keeps its tuples (docs/internals/storage.md).
 
-pub mod ranges;
+pub(in crate::columnar) mod ranges;
 
 use crate::pg::access::keyscan::SIGNED;
 pub use crate::pg::access::keyscan::{Key, KeyRange};

@@ -401,7 +401,7 @@ impl Items<'_> {
     #[inline]
     pub fn next_any(&mut self) -> Option<Stored> {
         loop {
-            let tid = self.scan.next()?;
+            let tid = self.scan.next_tid()?;
             let Some(pinned) = Pinned::fetch(self.store.relation(), self.snapshot, tid) else {
                 self.kill_last_entry(tid);
                 continue;
@@ -487,7 +487,7 @@ mod tests {
         let ranges = |row| [[ranges::row(row), ranges::lock_tuples(row, row)], ranges::tombstones(row, row)];
         for range in rows.flat_map(ranges).flatten() {
             let mut scan = store.key_scan(&range);
-            let expected = std::iter::from_fn(|| scan.next()).map(Tid::parts);
+            let expected = std::iter::from_fn(|| scan.next_tid()).map(Tid::parts);
             let found = store.tids(range).expect("places");
             assert!(found.into_iter().map(Tid::parts).eq(expected), "{range:?}");
         }

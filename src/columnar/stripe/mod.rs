@@ -1,17 +1,17 @@
 //! Stripe descriptors and cached reads of stripe data.
 
-pub mod blob;
-pub mod cache;
+pub(super) mod blob;
+pub(super) mod cache;
 pub mod codes;
 pub mod cold;
-pub mod column_scan;
+pub(super) mod column_scan;
 pub mod columns;
-pub mod parity;
-pub mod pieces;
-pub mod read_ahead;
+pub(super) mod parity;
+pub(super) mod pieces;
+pub(super) mod read_ahead;
 mod recent;
 mod ring;
-pub mod shared_cache;
+pub(super) mod shared_cache;
 pub mod summaries;
 pub mod tombstone_cache;
 mod window;

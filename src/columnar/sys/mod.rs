@@ -3,8 +3,8 @@
 //! - [`memory_sort`], [`ranks`]: the sort order of stripes. [`conditions`]: the scan keys of packed indexes.
 //! - [`record`]: the WAL records of published changes, whose rows are [`image`]s.
 
-pub mod conditions;
+pub(super) mod conditions;
 pub mod image;
-pub mod memory_sort;
+pub(super) mod memory_sort;
 pub mod ranks;
 pub mod record;

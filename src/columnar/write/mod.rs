@@ -2,10 +2,10 @@
 
 pub mod insert;
 pub mod options;
-pub mod ordering;
-pub mod pressure;
-pub mod reservation;
-pub mod route;
-pub mod row_values;
+pub(super) mod ordering;
+pub(super) mod pressure;
+pub(super) mod reservation;
+pub(super) mod route;
+pub(super) mod row_values;
 pub mod stripe_builder;
 pub mod write_buffer;

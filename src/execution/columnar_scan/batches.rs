@@ -1,7 +1,7 @@
 //! Batches of a columnar scan.
 
-pub mod nearest;
-pub mod runs;
+pub(super) mod nearest;
+pub(super) mod runs;
 
 use super::node::State;
 use crate::columnar::read::cursor::{Part, RowSink};

@@ -8,5 +8,5 @@
 //!
 //! - [`planning`]: replaces PostgreSQL's scans in finished plans. [`node`]: executor callbacks.
 
-pub mod node;
+pub(super) mod node;
 pub mod planning;

@@ -14,16 +14,16 @@
 //! shared with VectorWindow.
 
 mod buckets;
-pub mod comparator;
+pub(super) mod comparator;
 mod exchange;
-pub mod keys;
-pub mod node;
-pub mod operator;
-pub mod path;
-pub mod plan;
+pub(super) mod keys;
+pub(super) mod node;
+pub(super) mod operator;
+pub(super) mod path;
+pub(super) mod plan;
 pub mod planning;
 mod sorter;
 mod state;
-pub mod storage;
+pub(super) mod storage;
 
 pub use node::register;

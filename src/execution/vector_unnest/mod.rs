@@ -16,7 +16,7 @@
 
 mod elements;
 mod function;
-pub mod node;
+pub(super) mod node;
 pub mod planning;
 mod state;
 

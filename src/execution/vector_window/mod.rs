@@ -26,7 +26,7 @@ mod float_sum;
 mod frame;
 mod function;
 mod navigation;
-pub mod node;
+pub(super) mod node;
 mod numerics;
 pub mod planning;
 mod range;

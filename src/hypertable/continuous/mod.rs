@@ -28,7 +28,7 @@ mod readability;
 mod refresh;
 mod replicated_truncate;
 pub mod restore;
-pub mod retention;
+pub(super) mod retention;
 mod scan;
 mod sealed;
 mod shape;

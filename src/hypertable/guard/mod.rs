@@ -1,7 +1,7 @@
 //! The chunk guard: a plan node below ModifyTable that checks each row's time before tuple routing and has missing
 //! chunks created.
 
-pub mod gate;
+pub(super) mod gate;
 mod merge;
 pub mod names;
 mod node;

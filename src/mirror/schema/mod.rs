@@ -2,11 +2,11 @@
 //!
 //! [`diff`] decides what a change means for the rows. [`tables`], [`inheritance`], [`partitions`] and [`types`] run the local DDL.
 
-pub mod diff;
-pub mod inheritance;
-pub mod partitions;
-pub mod tables;
-pub mod types;
+pub(super) mod diff;
+pub(super) mod inheritance;
+pub(super) mod partitions;
+pub(super) mod tables;
+pub(super) mod types;
 
 use super::local::{self, join, quote};
 use crate::pg::pg_sys::Oid;

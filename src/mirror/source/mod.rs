@@ -1,12 +1,12 @@
 //! The source database. It needs no extension: all of this is SQL and the replication protocol.
 
-pub mod catalog;
+pub(super) mod catalog;
 mod connection;
 mod continuity;
 mod endpoint;
-pub mod pgoutput;
-pub mod protection;
-pub mod slot;
+pub(super) mod pgoutput;
+pub(super) mod protection;
+pub(super) mod slot;
 mod snapshot;
 mod stream;
 

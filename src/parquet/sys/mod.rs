@@ -1,3 +1,3 @@
 //! The parts of Parquet export that read PostgreSQL's datums.
 
-pub mod shredder;
+pub(super) mod shredder;

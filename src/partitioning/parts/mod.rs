@@ -13,7 +13,7 @@ mod alter;
 mod attachments;
 mod drop_guard;
 pub mod identity;
-pub mod inherit;
+pub(super) mod inherit;
 mod parameters;
 mod privileges;
 pub mod schema;

@@ -4,7 +4,7 @@
 //! - [`attach`] adds a partition without locking referenced tables. [`partition_index`]: concurrent builds.
 
 pub mod attach;
-pub mod autovacuum;
+pub(super) mod autovacuum;
 pub mod partition_index;
 pub mod repartition;
 pub mod stand_in;

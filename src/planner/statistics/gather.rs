@@ -176,7 +176,7 @@ impl Gatherer<'_> {
     /// In a stripe that predates the column, all rows have the same value.
     fn missing(&mut self, column: &ColumnType, rows: f64) -> Option<(StripeSample, f64)> {
         self.gathered.rows += rows;
-        let Some(datum) = values::missing_value(self.store.table().desc(), self.column) else {
+        let Some(datum) = self.store.table().descriptor().missing_value(self.column) else {
             self.gathered.nulls += rows;
             return None;
         };

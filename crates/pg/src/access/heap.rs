@@ -178,7 +178,7 @@ pub fn raw_xmin(header: &pg_sys::HeapTupleHeaderData) -> Xid {
 }
 
 /// Deleting, updating or locking transaction as written; meaningless if the header says that there is none.
-pub fn raw_xmax(header: &pg_sys::HeapTupleHeaderData) -> Xid {
+pub(crate) fn raw_xmax(header: &pg_sys::HeapTupleHeaderData) -> Xid {
     // SAFETY: tuples that are or were on a page use the t_heap arm of the union.
     unsafe { header.t_choice.t_heap.t_xmax }.into()
 }

@@ -76,7 +76,7 @@ impl KeyScan {
 
     /// TID of the next entry.
     #[inline]
-    pub fn next(&mut self) -> Option<Tid> {
+    pub fn next_tid(&mut self) -> Option<Tid> {
         // SAFETY: the scan is open; the returned pointer is into the scan descriptor.
         unsafe {
             let tid = pg_sys::index_getnext_tid(self.scan, pg_sys::ScanDirection::ForwardScanDirection);

@@ -1,7 +1,7 @@
 //! Heap and relation access: tuples, pages and B-tree scans below the executor.
 
 pub mod files;
-pub mod formed_tuple;
+pub(crate) mod formed_tuple;
 pub mod free_space;
 pub mod freeze;
 pub mod heap;

@@ -28,7 +28,7 @@ impl Page {
     }
 
     /// Leaves the pin to the caller.
-    pub fn into_buffer(self) -> pg_sys::Buffer {
+    pub(crate) fn into_buffer(self) -> pg_sys::Buffer {
         std::mem::ManuallyDrop::new(self).0
     }
 
@@ -194,7 +194,7 @@ impl Page {
     }
 
     /// Whether the page says that every snapshot sees all of its tuples. It must be locked.
-    pub fn is_all_visible(&self) -> bool {
+    pub(crate) fn is_all_visible(&self) -> bool {
         // SAFETY: the page is pinned.
         let flags = unsafe { (*pg_sys::BufferGetPage(self.0).cast::<pg_sys::PageHeaderData>()).pd_flags };
         u32::from(flags) & pg_sys::PD_ALL_VISIBLE != 0
@@ -208,7 +208,7 @@ impl Page {
 
     /// Prefetches all line pointers before a binary search.
     #[inline]
-    pub fn fetch_all_line_pointers(&self) {
+    pub(crate) fn fetch_all_line_pointers(&self) {
         let len = LINE_POINTERS + usize::from(self.items()) * size_of::<pg_sys::ItemIdData>();
         (0..len).step_by(AHEAD).for_each(|place| fetch(self.start().wrapping_add(place), AHEAD));
     }

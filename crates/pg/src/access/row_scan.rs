@@ -72,7 +72,7 @@ fn catalog_xmins(catalog: Oid, index: u32, keys: &[(i16, u32, Datum)]) -> Vec<Tr
 ///
 /// # Safety
 /// Each key must be a column of the index, its equality function and a value of its type.
-pub unsafe fn catalog_rows<T>(
+pub(crate) unsafe fn catalog_rows<T>(
     catalog: Oid,
     index: u32,
     keys: &[(i16, u32, Datum)],
@@ -86,7 +86,7 @@ pub unsafe fn catalog_rows<T>(
 ///
 /// # Safety
 /// As for [`catalog_rows`].
-pub unsafe fn catalog_rows_at<T>(
+pub(crate) unsafe fn catalog_rows_at<T>(
     snapshot: Option<Snap>,
     catalog: Oid,
     index: u32,

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 type Event = (ObjectAccessType::Type, Oid);
 type Callback = Rc<dyn Fn(Oid)>;
 
-pub const FUNCTION_EXECUTE: Event = (ObjectAccessType::OAT_FUNCTION_EXECUTE, pg_sys::ProcedureRelationId);
+pub(crate) const FUNCTION_EXECUTE: Event = (ObjectAccessType::OAT_FUNCTION_EXECUTE, pg_sys::ProcedureRelationId);
 
 thread_local! {
     static LISTENERS: RefCell<Vec<(Event, Callback)>> = const { RefCell::new(Vec::new()) };

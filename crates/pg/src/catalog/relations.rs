@@ -67,7 +67,7 @@ pub fn is_rewritten_since(table: Oid, snapshot: Snap) -> bool {
 }
 
 /// The same for this transaction.
-pub fn is_rewritten_by_me_since(table: Oid, snapshot: Snap) -> bool {
+pub(crate) fn is_rewritten_by_me_since(table: Oid, snapshot: Snap) -> bool {
     OpenRel::again(table).is_some_and(|open| open.rel().is_new_in_transaction()) && had_other_file(table, snapshot)
 }
 

@@ -160,6 +160,9 @@ unsafe fn array(values: &[Datum], element: Oid) -> Datum {
 }
 
 /// Frees a tuple that [`Summary::copy`] made, for core, which calls it without a guard.
+///
+/// # Safety
+/// The tuple must come from there, and not be used again.
 pub unsafe extern "C-unwind" fn free(tuple: pg_sys::HeapTuple) {
     // SAFETY: `Summary::copy` allocated the tuple as one chunk, and the planner frees it once.
     unsafe { unguarded::pfree(tuple.cast()) }

@@ -89,24 +89,24 @@ impl CachedFunction {
 
 /// The entry that PostgreSQL's range functions take.
 #[inline]
-pub fn range_info(range_type: Oid) -> Ref<TypeCacheEntry> {
+pub(crate) fn range_info(range_type: Oid) -> Ref<TypeCacheEntry> {
     entry(range_type, pg_sys::TYPECACHE_RANGE_INFO)
 }
 
 #[inline]
-pub fn multirange_info(multirange_type: Oid) -> Ref<TypeCacheEntry> {
+pub(crate) fn multirange_info(multirange_type: Oid) -> Ref<TypeCacheEntry> {
     entry(multirange_type, pg_sys::TYPECACHE_MULTIRANGE_INFO)
 }
 
 /// The input function and its `typioparam` argument.
-pub fn input_function(type_oid: Oid) -> (Oid, Oid) {
+pub(crate) fn input_function(type_oid: Oid) -> (Oid, Oid) {
     let (mut function, mut parameter) = (Oid::INVALID, Oid::INVALID);
     // SAFETY: the output pointers refer to locals.
     unsafe { pg_sys::getTypeInputInfo(type_oid, &mut function, &mut parameter) };
     (function, parameter)
 }
 
-pub fn output_function(type_oid: Oid) -> Oid {
+pub(crate) fn output_function(type_oid: Oid) -> Oid {
     let mut function = Oid::INVALID;
     // SAFETY: the output pointers refer to locals.
     unsafe { pg_sys::getTypeOutputInfo(type_oid, &mut function, &mut false) };

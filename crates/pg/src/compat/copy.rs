@@ -12,7 +12,7 @@ impl CopyState {
     ///
     /// # Safety
     /// `state` must be that of an open COPY whose layout is known.
-    pub unsafe fn without_values(state: *mut Self, report: impl FnOnce()) {
+    pub(crate) unsafe fn without_values(state: *mut Self, report: impl FnOnce()) {
         // SAFETY: both fields only serve error reports, and are restored.
         unsafe {
             let before = ((*state).cur_attname, (*state).line_buf_valid);
@@ -35,7 +35,7 @@ impl CopyState {
     }
 
     /// The fields that hold the prepared defaults; none if the layout is not that of the build.
-    pub fn default_states(&mut self, table: Rel) -> Vec<*mut *mut pg_sys::ExprState> {
+    pub(crate) fn default_states(&mut self, table: Rel) -> Vec<*mut *mut pg_sys::ExprState> {
         // SAFETY: an open relation has its pg_class row and descriptor. COPY has initialized these entries of the array.
         unsafe {
             if self.rel != table.raw() || self.cur_relname != (&raw const (*(*table.raw()).rd_rel).relname.data).cast()
@@ -72,7 +72,7 @@ impl CopyState {
     }
 
     /// Rows that were left out so, unless COPY is to be silent.
-    pub fn skipped_to_report(&self) -> u64 {
+    pub(crate) fn skipped_to_report(&self) -> u64 {
         #[cfg(any(feature = "pg15", feature = "pg16"))]
         return 0;
         #[cfg(not(any(feature = "pg15", feature = "pg16")))]
@@ -137,7 +137,7 @@ pub unsafe fn is_permitted(state: *mut pg_sys::ParseState) -> bool {
 ///
 /// # Safety
 /// Both must be valid, and the parse state must live as long.
-pub unsafe fn init_range_table(estate: *mut pg_sys::EState, state: *mut pg_sys::ParseState) {
+pub(crate) unsafe fn init_range_table(estate: *mut pg_sys::EState, state: *mut pg_sys::ParseState) {
     // SAFETY: `estate` stores pointers to the lists of `state`, which lives as long as it does.
     unsafe {
         #[cfg(feature = "pg15")]
@@ -153,7 +153,7 @@ pub unsafe fn init_range_table(estate: *mut pg_sys::EState, state: *mut pg_sys::
 ///
 /// # Safety
 /// `partition` must be what ExecFindPartition returned to a statement with this state.
-pub unsafe fn root_to_partition(
+pub(crate) unsafe fn root_to_partition(
     partition: *mut pg_sys::ResultRelInfo,
     estate: *mut pg_sys::EState,
 ) -> *mut pg_sys::TupleConversionMap {
@@ -173,7 +173,7 @@ pub unsafe fn root_to_partition(
 ///
 /// # Safety
 /// The relation's indexes must be open, and `slot` must hold a row of it whose TID is set.
-pub unsafe fn insert_index_entries(
+pub(crate) unsafe fn insert_index_entries(
     info: *mut pg_sys::ResultRelInfo,
     slot: *mut pg_sys::TupleTableSlot,
     estate: *mut pg_sys::EState,
@@ -189,7 +189,7 @@ pub unsafe fn insert_index_entries(
 }
 
 /// The OID and modifier of a type name. Raises an error if there is no such type.
-pub fn parse_type(name: &std::ffi::CStr) -> (pg_sys::Oid, i32) {
+pub(crate) fn parse_type(name: &std::ffi::CStr) -> (pg_sys::Oid, i32) {
     #[cfg(feature = "pg15")]
     let soft_errors = false;
     #[cfg(not(feature = "pg15"))]

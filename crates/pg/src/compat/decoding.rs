@@ -68,7 +68,7 @@ pub unsafe fn row_change(
 }
 
 /// Writes the replication slots that are marked as dirty.
-pub fn checkpoint_slots() {
+pub(crate) fn checkpoint_slots() {
     // SAFETY: it locks each slot against concurrent writes and drops.
     unsafe {
         pg_sys::CheckPointReplicationSlots(

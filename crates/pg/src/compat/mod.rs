@@ -17,7 +17,7 @@ pub mod range;
 pub mod selected_columns;
 pub mod session;
 pub mod table_am;
-pub mod trigger_state;
+pub(crate) mod trigger_state;
 mod vacuum;
 pub mod windows;
 pub mod workers;
@@ -53,7 +53,7 @@ pub use since18::*;
 
 /// Identity of a relation's file.
 #[cfg(feature = "pg15")]
-pub fn file_id(relation: crate::Rel) -> FileId {
+pub(crate) fn file_id(relation: crate::Rel) -> FileId {
     // SAFETY: the relation of a `Rel` is open.
     let node = unsafe { &(*relation.raw()).rd_node };
     FileId { database: node.dbNode.to_u32(), number: node.relNode.to_u32() }
@@ -61,7 +61,7 @@ pub fn file_id(relation: crate::Rel) -> FileId {
 
 /// Identity of a relation's file.
 #[cfg(not(feature = "pg15"))]
-pub fn file_id(relation: crate::Rel) -> FileId {
+pub(crate) fn file_id(relation: crate::Rel) -> FileId {
     // SAFETY: the relation of a `Rel` is open.
     let node = unsafe { &(*relation.raw()).rd_locator };
     FileId { database: node.dbOid.to_u32(), number: node.relNumber.to_u32() }
@@ -117,7 +117,7 @@ pub unsafe fn hand_over_file(from: pg_sys::Relation, to: pg_sys::Relation) {
 ///
 /// # Safety
 /// The relation must be open, and locked exclusively.
-pub unsafe fn mark_as_preexisting(relation: pg_sys::Relation) {
+pub(crate) unsafe fn mark_as_preexisting(relation: pg_sys::Relation) {
     // SAFETY: `relation` is open, and `files` points to fields of its cache entry, which is local to this backend.
     unsafe {
         let made = std::mem::replace(&mut (*relation).rd_createSubid, NO_SUBTRANSACTION);
@@ -160,7 +160,11 @@ pub unsafe fn forget_file(relation: pg_sys::Relation) {
 /// # Safety
 /// `relation` must be open, and `buffer` one that the server has.
 #[inline]
-pub unsafe fn pin_recent(relation: pg_sys::Relation, block: pg_sys::BlockNumber, buffer: pg_sys::Buffer) -> bool {
+pub(crate) unsafe fn pin_recent(
+    relation: pg_sys::Relation,
+    block: pg_sys::BlockNumber,
+    buffer: pg_sys::Buffer,
+) -> bool {
     // SAFETY: `relation` is open, and `buffer` is in range. ReadRecentBuffer compares the tag before it pins.
     unsafe {
         #[cfg(feature = "pg15")]
@@ -173,7 +177,7 @@ pub unsafe fn pin_recent(relation: pg_sys::Relation, block: pg_sys::BlockNumber,
 
 /// The words of the buffer tag of a block in a relation's main fork.
 #[inline]
-pub fn buffer_tag(relation: super::Rel, block: pg_sys::BlockNumber) -> [u32; 5] {
+pub(crate) fn buffer_tag(relation: super::Rel, block: pg_sys::BlockNumber) -> [u32; 5] {
     // SAFETY: the relation is open.
     let (entry, file) = (unsafe { &*relation.raw() }, relation.file());
     #[cfg(feature = "pg15")]
@@ -187,7 +191,7 @@ pub fn buffer_tag(relation: super::Rel, block: pg_sys::BlockNumber) -> [u32; 5] 
 ///
 /// # Safety
 /// `relation` must be open; the entry must not be kept across anything that can process invalidations.
-pub unsafe fn smgr(relation: pg_sys::Relation) -> pg_sys::SMgrRelation {
+pub(crate) unsafe fn smgr(relation: pg_sys::Relation) -> pg_sys::SMgrRelation {
     // SAFETY: `relation` is open, so its file locator and backend number are initialized.
     unsafe {
         #[cfg(feature = "pg15")]
@@ -222,14 +226,14 @@ pub unsafe fn int_list(list: *mut pg_sys::List) -> Vec<i32> {
 }
 
 /// An integer list, in the current memory context.
-pub fn list_of_ints(numbers: impl IntoIterator<Item = i32>) -> *mut pg_sys::List {
+pub(crate) fn list_of_ints(numbers: impl IntoIterator<Item = i32>) -> *mut pg_sys::List {
     // SAFETY: `list` is NIL, or the integer list that the previous call returned.
     let append = |list, number| unsafe { pg_sys::lappend_int(list, number) };
     numbers.into_iter().fold(std::ptr::null_mut(), append)
 }
 
 /// A header pointer as PostgreSQL's functions want it.
-pub fn header_ptr(header: &pg_sys::HeapTupleHeaderData) -> pg_sys::HeapTupleHeader {
+pub(crate) fn header_ptr(header: &pg_sys::HeapTupleHeaderData) -> pg_sys::HeapTupleHeader {
     std::ptr::from_ref(header).cast_mut()
 }
 
@@ -237,7 +241,7 @@ pub fn header_ptr(header: &pg_sys::HeapTupleHeaderData) -> pg_sys::HeapTupleHead
 ///
 /// # Safety
 /// `relation` must be open.
-pub unsafe fn attrs_valid(relation: pg_sys::Relation) -> bool {
+pub(crate) unsafe fn attrs_valid(relation: pg_sys::Relation) -> bool {
     // SAFETY: `relation` is open, which pins its cache entry.
     unsafe {
         #[cfg(feature = "pg15")]
@@ -251,7 +255,7 @@ pub unsafe fn attrs_valid(relation: pg_sys::Relation) -> bool {
 ///
 /// # Safety
 /// As for `heap_update`.
-pub unsafe fn heap_update(
+pub(crate) unsafe fn heap_update(
     relation: pg_sys::Relation,
     tid: pg_sys::ItemPointer,
     new: pg_sys::HeapTuple,
@@ -311,7 +315,7 @@ pub unsafe fn count_update(relation: pg_sys::Relation) {
 ///
 /// # Safety
 /// Must be called with no buffer locked.
-pub unsafe fn conditional_wait(xid: pg_sys::TransactionId) -> bool {
+pub(crate) unsafe fn conditional_wait(xid: pg_sys::TransactionId) -> bool {
     // SAFETY: takes only an ID. No buffer is locked, so the lock manager may be entered.
     unsafe {
         #[cfg(feature = "pg18")]
@@ -325,7 +329,7 @@ pub unsafe fn conditional_wait(xid: pg_sys::TransactionId) -> bool {
 ///
 /// # Safety
 /// `sort` must be such a sort.
-pub unsafe fn next_sorted_datum(sort: *mut pg_sys::Tuplesortstate) -> Option<pg_sys::Datum> {
+pub(crate) unsafe fn next_sorted_datum(sort: *mut pg_sys::Tuplesortstate) -> Option<pg_sys::Datum> {
     let mut value = pg_sys::Datum::from(0usize);
     let mut null = false;
     // SAFETY: `sort` is a finished datum sort. The outputs are locals, and the abbreviated key is optional.
@@ -413,7 +417,7 @@ super::ffi::externs::guarded! {
 ///
 /// # Safety
 /// `relation` must be an open permanent relation, in a process that may write WAL.
-pub unsafe fn log_removal(relation: pg_sys::Relation, xid: u64) {
+pub(crate) unsafe fn log_removal(relation: pg_sys::Relation, xid: u64) {
     // SAFETY: `relation` is open, and this process may write WAL. Zeros are a valid record, which lives until XLogInsert has copied it.
     unsafe {
         let mut record: headers::xl_btree_reuse_page = std::mem::zeroed();
@@ -499,7 +503,7 @@ pub unsafe fn check_execute(function: pg_sys::Oid, kind: pg_sys::ObjectType::Typ
 ///
 /// # Safety
 /// Must be called inside a transaction.
-pub unsafe fn owns_relation(relation: pg_sys::Oid, role: pg_sys::Oid) -> bool {
+pub(crate) unsafe fn owns_relation(relation: pg_sys::Oid, role: pg_sys::Oid) -> bool {
     // SAFETY: a catalog lookup within a transaction, which raises an error for an unknown relation.
     unsafe {
         #[cfg(feature = "pg15")]
@@ -549,7 +553,7 @@ pub fn unused_file_number(class: &pg_sys::FormData_pg_class) -> pg_sys::Oid {
 
 /// Identifies the current top-level transaction among those of this process; 0 outside of one.
 #[inline]
-pub fn local_transaction_id() -> pg_sys::LocalTransactionId {
+pub(crate) fn local_transaction_id() -> pg_sys::LocalTransactionId {
     // SAFETY: `MyProc` is null or this process's entry, whose ID only this process changes.
     let Some(process) = (unsafe { pg_sys::MyProc.as_ref() }) else { return 0 };
     #[cfg(any(feature = "pg15", feature = "pg16"))]

@@ -139,7 +139,7 @@ fn has_no_child_but_outer(node: &pg_sys::PlanState) -> bool {
 ///
 /// # Safety
 /// `out` must be valid.
-pub unsafe fn explains_tables(out: *mut pg_sys::ExplainState) -> bool {
+pub(crate) unsafe fn explains_tables(out: *mut pg_sys::ExplainState) -> bool {
     // SAFETY: `out` is the state of a running EXPLAIN, whose range table is NIL or a list.
     unsafe {
         #[cfg(not(feature = "pg18"))]

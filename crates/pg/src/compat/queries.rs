@@ -121,7 +121,11 @@ fn declared(change: Mutator) -> Option<Mutator> {
 ///
 /// # Safety
 /// `node` must be an expression.
-pub unsafe fn mutate_expression(node: *mut pg_sys::Node, change: Mutator, context: *mut c_void) -> *mut pg_sys::Node {
+pub(crate) unsafe fn mutate_expression(
+    node: *mut pg_sys::Node,
+    change: Mutator,
+    context: *mut c_void,
+) -> *mut pg_sys::Node {
     // SAFETY: `node` is an expression tree. PostgreSQL passes `context` to `change` without reading it.
     unsafe { expression_tree_mutator(node, declared(change), context) }
 }
@@ -130,7 +134,11 @@ pub unsafe fn mutate_expression(node: *mut pg_sys::Node, change: Mutator, contex
 ///
 /// # Safety
 /// `query` must be valid.
-pub unsafe fn mutate_query(query: *mut pg_sys::Query, change: Mutator, context: *mut c_void) -> *mut pg_sys::Query {
+pub(crate) unsafe fn mutate_query(
+    query: *mut pg_sys::Query,
+    change: Mutator,
+    context: *mut c_void,
+) -> *mut pg_sys::Query {
     // SAFETY: `query` is a valid tree. PostgreSQL passes `context` to `change` without reading it.
     unsafe { query_tree_mutator(query, declared(change), context, 0) }
 }

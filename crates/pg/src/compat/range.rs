@@ -6,7 +6,7 @@ use crate::pg_sys;
 ///
 /// # Safety
 /// `range` must have its range information, and finite bounds must have its subtype.
-pub unsafe fn make_range(
+pub(crate) unsafe fn make_range(
     range: *mut pg_sys::TypeCacheEntry,
     [mut lower, mut upper]: [pg_sys::RangeBound; 2],
     is_empty: bool,

@@ -10,7 +10,7 @@ pub fn port() -> *mut Port {
 }
 
 /// `None` unless it has the four bytes of protocol 3.0.
-pub fn cancel_key() -> Option<u32> {
+pub(crate) fn cancel_key() -> Option<u32> {
     // SAFETY: assigned once at login, with the stated length.
     unsafe {
         #[cfg(feature = "pg18")]
@@ -21,7 +21,7 @@ pub fn cancel_key() -> Option<u32> {
 }
 
 /// The records of all settings. They are valid until a library is loaded.
-pub fn all_settings() -> Vec<*mut pg_sys::config_generic> {
+pub(crate) fn all_settings() -> Vec<*mut pg_sys::config_generic> {
     // SAFETY: the array has that many elements.
     #[cfg(feature = "pg15")]
     unsafe {
@@ -39,7 +39,7 @@ pub fn all_settings() -> Vec<*mut pg_sys::config_generic> {
 }
 
 /// The number of settings. Only PostgreSQL 15 can tell it cheaply.
-pub fn setting_count() -> Option<usize> {
+pub(crate) fn setting_count() -> Option<usize> {
     // SAFETY: the function returns a counter.
     #[cfg(feature = "pg15")]
     return Some(unsafe { pg_sys::GetNumConfigOptions() } as usize);
@@ -84,7 +84,7 @@ pub fn changed_settings() -> impl Iterator<Item = *mut pg_sys::config_generic> {
 ///
 /// # Safety
 /// `record` must be a placeholder with the default source, which parallel workers do not copy.
-pub unsafe fn hide_placeholder(record: *mut pg_sys::config_generic) {
+pub(crate) unsafe fn hide_placeholder(record: *mut pg_sys::config_generic) {
     // SAFETY: a placeholder owns its terminated name, which is not empty. The record is never freed, because no lookup finds it.
     unsafe {
         if cfg!(feature = "pg15") {
@@ -169,7 +169,7 @@ pub mod system_user {
 // PRIVATE: [session] Peeks at the next protocol message in the receive buffer, to find a Sync.
 // Check: `pq_peekbyte`, `pq_startmsgread`.
 /// The type of the client's next message, if that has arrived. Only while a client backend executes a statement other than COPY.
-pub fn next_message_type() -> Option<u8> {
+pub(crate) fn next_message_type() -> Option<u8> {
     unsafe extern "C-unwind" {
         #[cfg(any(feature = "pg15", feature = "pg16"))]
         fn pq_buffer_has_data() -> bool;

@@ -34,11 +34,11 @@ pub unsafe fn reindex(index: pg_sys::Oid, persistence: std::ffi::c_char) {
 pub fn avoid_analyze_prefetch(_virtual_blocks: pg_sys::BlockNumber) {}
 
 /// Streams combine reads of neighbouring blocks.
-pub const HAS_READ_STREAMS: bool = true;
+pub(crate) const HAS_READ_STREAMS: bool = true;
 
 /// Reads blocks of a relation into the buffer pool; if the last one is there already, so are the others, most likely. A stream combines neighbours into one read, and has several under way where the server
 /// can.
-pub fn read_blocks(relation: Rel, blocks: &[BlockNumber]) {
+pub(crate) fn read_blocks(relation: Rel, blocks: &[BlockNumber]) {
     let Some(last) = blocks.last() else { return };
     // SAFETY: the relation is open and has the block.
     let found = unsafe { pg_sys::PrefetchBuffer(relation.raw(), pg_sys::ForkNumber::MAIN_FORKNUM, *last) };

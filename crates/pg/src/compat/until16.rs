@@ -41,10 +41,10 @@ pub fn avoid_analyze_prefetch(virtual_blocks: pg_sys::BlockNumber) {
 
 /// Before 17 nothing combines reads. Blocks that follow each other the system reads ahead by itself, and to be asked for each of them costs it
 /// more than it gains.
-pub const HAS_READ_STREAMS: bool = false;
+pub(crate) const HAS_READ_STREAMS: bool = false;
 
 /// Leaves it to the system what is read ahead: see [`HAS_READ_STREAMS`].
-pub fn read_blocks(_relation: Rel, _blocks: &[pg_sys::BlockNumber]) {}
+pub(crate) fn read_blocks(_relation: Rel, _blocks: &[pg_sys::BlockNumber]) {}
 
 /// Whether what a snapshot sees may be removed before the snapshot is gone (`old_snapshot_threshold`).
 pub fn snapshots_expire() -> bool {

@@ -95,7 +95,7 @@ crate::ffi::externs::guarded! {
 ///
 /// # Safety
 /// Must be called inside a transaction.
-pub unsafe fn collation_is_c(collation: pg_sys::Oid) -> bool {
+pub(crate) unsafe fn collation_is_c(collation: pg_sys::Oid) -> bool {
     // SAFETY: a catalog lookup within a transaction, which raises an error for an unknown collation.
     unsafe { lc_collate_is_c(collation) }
 }
@@ -180,7 +180,7 @@ pub unsafe fn run_executor(query: *mut pg_sys::QueryDesc) {
 ///
 /// # Safety
 /// `portal` must be valid and started.
-pub unsafe fn run_portal(portal: pg_sys::Portal) {
+pub(crate) unsafe fn run_portal(portal: pg_sys::Portal) {
     let all = core::ffi::c_long::MAX;
     // SAFETY: `portal` has been started. The DestNone receiver is static, and the completion tag is optional.
     unsafe {
@@ -193,7 +193,7 @@ pub unsafe fn run_portal(portal: pg_sys::Portal) {
 ///
 /// # Safety
 /// No lightweight lock may be held.
-pub unsafe fn vacuum_delay_point() {
+pub(crate) unsafe fn vacuum_delay_point() {
     // SAFETY: no LWLock is held, so the process may sleep or raise an error.
     unsafe { pg_sys::vacuum_delay_point() }
 }
@@ -208,7 +208,7 @@ pub fn rewrite(table: pg_sys::Oid) {
 pub fn count_search(_scan: &mut pg_sys::IndexScanDescData) {}
 
 /// Acquires a lock for the transaction, and returns this backend's entry for it.
-pub fn acquire_local_lock(tag: &pg_sys::LOCKTAG, mode: pg_sys::LOCKMODE) -> *mut pg_sys::LOCALLOCK {
+pub(crate) fn acquire_local_lock(tag: &pg_sys::LOCKTAG, mode: pg_sys::LOCKMODE) -> *mut pg_sys::LOCALLOCK {
     let mut entry = std::ptr::null_mut();
     // SAFETY: PostgreSQL checks the tag and the mode, and writes to a local.
     unsafe { pg_sys::LockAcquireExtended(tag, mode, false, false, true, &mut entry) };

@@ -6,7 +6,7 @@ use crate::pg_sys;
 ///
 /// # Safety
 /// `relation` must be open, in a transaction that may write.
-pub unsafe fn update_relstats(
+pub(crate) unsafe fn update_relstats(
     relation: pg_sys::Relation,
     pages: u32,
     tuples: f64,
@@ -55,7 +55,7 @@ pub unsafe fn update_relstats(
 ///
 /// # Safety
 /// `relation` must be open.
-pub unsafe fn report_vacuum(relation: pg_sys::Relation, live: i64, dead: i64, started: i64) {
+pub(crate) unsafe fn report_vacuum(relation: pg_sys::Relation, live: i64, dead: i64, started: i64) {
     // SAFETY: `relation` is open, and only its OID is passed on.
     unsafe {
         #[cfg(feature = "pg18")]
@@ -72,7 +72,7 @@ pub unsafe fn report_vacuum(relation: pg_sys::Relation, live: i64, dead: i64, st
 ///
 /// # Safety
 /// Both relations must be open.
-pub unsafe fn index_vacuum_info(
+pub(crate) unsafe fn index_vacuum_info(
     table: pg_sys::Relation,
     index: pg_sys::Relation,
     tuples: f64,

@@ -12,7 +12,7 @@ pub use crate::ffi::headers::Port;
 ///
 /// # Safety
 /// Within a transaction, whose memory the result is in.
-pub unsafe fn session_status(place: c_int) -> *const pg_sys::PgBackendStatus {
+pub(crate) unsafe fn session_status(place: c_int) -> *const pg_sys::PgBackendStatus {
     // SAFETY: the transaction owns the status snapshot, and the function checks the index. `LocalPgBackendStatus` begins with a `PgBackendStatus`.
     unsafe {
         #[cfg(feature = "pg15")]
@@ -29,7 +29,7 @@ pub type SignalHandler = unsafe extern "C-unwind" fn(c_int);
 ///
 /// # Safety
 /// The handler must be safe to run at any point of the process.
-pub unsafe fn set_signal_handler(signal: u32, handler: SignalHandler) {
+pub(crate) unsafe fn set_signal_handler(signal: u32, handler: SignalHandler) {
     // SAFETY: `handler` is async-signal-safe, and the library is never unloaded.
     unsafe {
         #[cfg(not(feature = "pg18"))]
@@ -92,12 +92,12 @@ impl Port {
     }
 
     /// `None` for a Unix socket.
-    pub fn client_address(&self) -> Option<SocketAddr> {
+    pub(crate) fn client_address(&self) -> Option<SocketAddr> {
         Self::decode(&self.raddr)
     }
 
     /// The same for this end.
-    pub fn server_address(&self) -> Option<SocketAddr> {
+    pub(crate) fn server_address(&self) -> Option<SocketAddr> {
         Self::decode(&self.laddr)
     }
 
@@ -115,7 +115,7 @@ impl Port {
     // PRIVATE: [session] Gives a participant the client's address.
     // Check: The readers of `MyProcPort`.
     /// Changes `inet_client_addr()` and `inet_client_port()`. The log and `pg_stat_activity` have their own copies.
-    pub fn set_client_address(&mut self, address: Option<SocketAddr>) {
+    pub(crate) fn set_client_address(&mut self, address: Option<SocketAddr>) {
         let storage = &raw mut self.raddr.addr;
         // SAFETY: `sockaddr_storage` has the size and alignment for every family, and zeros are valid in all.
         let (family, length) = unsafe {
@@ -150,7 +150,7 @@ impl Port {
 }
 
 /// Creates and acquires a persistent physical replication slot.
-pub fn create_physical_slot(name: &CStr) {
+pub(crate) fn create_physical_slot(name: &CStr) {
     let persistent = pg_sys::ReplicationSlotPersistency::RS_PERSISTENT;
     // SAFETY: the name is terminated, and the first call raises an error on a server without slots.
     unsafe {

@@ -98,7 +98,10 @@ impl<'a> Descriptor<'a> {
     /// The value of a column in rows that were written before it was added.
     pub fn missing_value(self, index: usize) -> Option<Datum> {
         assert!(index < self.len());
-        super::values::missing_value(self.raw(), index)
+        let mut null = true;
+        // SAFETY: the descriptor is valid, and has this column.
+        let datum = unsafe { pg_sys::getmissingattr(self.raw(), index as i32 + 1, &mut null) };
+        (!null).then_some(datum)
     }
 
     /// Whether two partitions of a table have their columns in the same positions, with the same constraints and missing values.

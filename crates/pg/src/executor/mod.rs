@@ -7,7 +7,7 @@ mod evaluation;
 mod exec_node;
 mod explain;
 pub mod handle;
-pub mod index_expressions;
+pub(crate) mod index_expressions;
 pub mod interception;
 pub mod interrupts;
 mod modify_targets;

@@ -163,14 +163,6 @@ pub fn alignment(code: std::ffi::c_char) -> u8 {
     }
 }
 
-/// The value of a column that was added after the row was written.
-pub fn missing_value(desc: pg_sys::TupleDesc, attribute: usize) -> Option<pg_sys::Datum> {
-    let mut null = true;
-    // SAFETY: the descriptor is valid and the attribute number in range.
-    let datum = unsafe { pg_sys::getmissingattr(desc, attribute as i32 + 1, &mut null) };
-    (!null).then_some(datum)
-}
-
 /// Fetches an out-of-line value into the current memory context.
 ///
 /// # Safety

@@ -60,7 +60,7 @@ pub unsafe fn argument(info: FunctionCallInfo, number: usize) -> NullableDatum {
 ///
 /// # Safety
 /// `info` must be the frame of a call.
-pub unsafe fn aggregate_memory(info: FunctionCallInfo) -> MemoryContext {
+pub(crate) unsafe fn aggregate_memory(info: FunctionCallInfo) -> MemoryContext {
     let mut memory = std::ptr::null_mut();
     // SAFETY: `AggCheckCallContext` accepts any call frame.
     if unsafe { pg_sys::AggCheckCallContext(info, &mut memory) } == 0 {

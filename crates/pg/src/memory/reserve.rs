@@ -47,7 +47,7 @@ unsafe extern "C-unwind" fn on_report(_: *mut c_void) {
 }
 
 /// Releases the reserve if the current report is an out-of-memory error.
-pub fn release_on_oom() {
+pub(crate) fn release_on_oom() {
     // SAFETY: within a report there is error data.
     if unsafe { geterrcode() } == PgSqlErrorCode::ERRCODE_OUT_OF_MEMORY as i32 && !release() {
         exhaustion::exit_unless_reportable();

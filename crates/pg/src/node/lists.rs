@@ -159,7 +159,7 @@ impl NodeList {
     }
 
     /// For a function of PostgreSQL that takes each member for a `T`.
-    pub fn raw_of<T: Tagged>(self) -> *mut List {
+    pub(crate) fn raw_of<T: Tagged>(self) -> *mut List {
         assert!(self.items::<T>().count() == self.len(), "expected a list of {}", std::any::type_name::<T>());
         self.raw()
     }

@@ -20,7 +20,7 @@ thread_local! {
 
 /// Folds the expressions of a table's indexes as its owner. They stay cached while the returned indexes are open, so cloning them
 /// evaluates nothing and does not trip the guard before the triggers are cloned.
-pub fn fold_index_expressions(table: Rel, owner: Oid) -> Vec<OpenRel> {
+pub(crate) fn fold_index_expressions(table: Rel, owner: Oid) -> Vec<OpenRel> {
     let fold = |index| {
         let index = OpenRel::index(index, LockMode::AccessShare);
         // SAFETY: the index is open; the result is left to the current memory context.

@@ -93,7 +93,7 @@ impl Drop for NestedStatement {
 }
 
 /// The text that the client has sent, also during a [`NestedStatement`].
-pub fn original_statement() -> Option<String> {
+pub(crate) fn original_statement() -> Option<String> {
     // SAFETY: either pointer is null, or the terminated text of a statement that still runs.
     unsafe {
         let text = ORIGINAL_STATEMENT.get().unwrap_or(pg_sys::debug_query_string);

@@ -194,7 +194,7 @@ impl Parameter {
     }
 
     /// Whether RESET returns to a value of ALTER DATABASE or ALTER ROLE.
-    pub fn has_login_default(self) -> bool {
+    pub(crate) fn has_login_default(self) -> bool {
         (GucSource::PGC_S_GLOBAL..=GucSource::PGC_S_DATABASE_USER).contains(&self.record().reset_source)
     }
 
@@ -273,7 +273,7 @@ impl Parameter {
     }
 
     /// The value after RESET.
-    pub fn reset_value(self) -> String {
+    pub(crate) fn reset_value(self) -> String {
         self.default_value(false)
     }
 

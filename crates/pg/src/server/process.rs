@@ -105,7 +105,7 @@ pub fn is_server_process(pid: i32) -> bool {
 }
 
 /// Whether a process reports a wait event, such as a lock or I/O.
-pub fn has_wait_event(pid: i32) -> bool {
+pub(crate) fn has_wait_event(pid: i32) -> bool {
     // SAFETY: PGPROC entries are never freed; the number may change while it is read.
     unsafe {
         pg_sys::BackendPidGetProc(pid)

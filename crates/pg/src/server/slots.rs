@@ -112,7 +112,7 @@ pub fn save_all() {
 /// Whether this database has a logical slot whose plugin is not pgoutput, and so may ignore publications.
 ///
 /// A new slot is visible here before it waits for the running transactions, so it misses no later one.
-pub fn any_ignores_publications() -> bool {
+pub(crate) fn any_ignores_publications() -> bool {
     // SAFETY: shared memory has `max_replication_slots` slots. The plugin's name is copied, and its last byte is always 0.
     unsafe {
         (0..pg_sys::max_replication_slots as usize).any(|index| {

@@ -14,11 +14,11 @@ mod handlers {
     use std::ffi::c_int;
     unsafe extern "C-unwind" {
         /// SIGTERM as in an ordinary backend: the next check for interrupts ends the process.
-        pub fn die(signal: c_int);
+        pub(crate) fn die(signal: c_int);
         /// SIGHUP: sets `ConfigReloadPending` and the latch.
-        pub fn SignalHandlerForConfigReload(signal: c_int);
+        pub(crate) fn SignalHandlerForConfigReload(signal: c_int);
         /// Makes the current lock wait, if any, check for a deadlock.
-        pub fn CheckDeadLockAlert();
+        pub(crate) fn CheckDeadLockAlert();
     }
 }
 
@@ -73,7 +73,7 @@ pub fn begin(database: Option<pg_sys::Oid>) {
 }
 
 /// The same for a database that may be closed to connections.
-pub fn begin_even_if_closed(database: pg_sys::Oid) {
+pub(crate) fn begin_even_if_closed(database: pg_sys::Oid) {
     connect(Some(database), pg_sys::BGWORKER_BYPASS_ALLOWCONN);
 }
 

@@ -26,7 +26,7 @@ impl StartingQuery {
     }
 
     /// See [`query_snapshot::is_shared`].
-    pub fn has_shared_snapshot(self) -> bool {
+    pub(crate) fn has_shared_snapshot(self) -> bool {
         // SAFETY: the descriptor is live, and has registered its snapshot.
         !self.snapshot.is_null() && unsafe { query_snapshot::is_shared(self.raw()) }
     }

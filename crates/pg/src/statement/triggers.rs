@@ -31,7 +31,7 @@ impl Trigger {
     }
 
     /// Whether it fires for a command under any `session_replication_role`.
-    pub fn may_fire_on(&self, command: Command) -> bool {
+    pub(crate) fn may_fire_on(&self, command: Command) -> bool {
         let event = match command {
             Command::Insert => pg_sys::TRIGGER_TYPE_INSERT,
             Command::Update => pg_sys::TRIGGER_TYPE_UPDATE,

@@ -20,7 +20,7 @@ fn slot(relation: Rel, block: BlockNumber) -> usize {
 /// Pins a page if it is still in its cached buffer. That proves that the block exists, because truncation drops buffers
 /// first.
 #[inline]
-pub fn pin_cached(relation: Rel, block: BlockNumber) -> Option<Page> {
+pub(crate) fn pin_cached(relation: Rel, block: BlockNumber) -> Option<Page> {
     let file = relation.file().number;
     let (cached_file, cached_block, buffer) = BUFFERS.with(|all| all[slot(relation, block)].get());
     // A temporary file may have the number of another one.

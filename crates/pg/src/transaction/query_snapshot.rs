@@ -137,7 +137,7 @@ impl RetainedSnapshot {
     ///
     /// # Safety
     /// `query` must be valid, and not have started.
-    pub unsafe fn apply_to(self, query: *mut QueryDesc) {
+    pub(crate) unsafe fn apply_to(self, query: *mut QueryDesc) {
         // SAFETY: the snapshot of a query that is about to start is active and registered, and so is the copy that replaces it.
         unsafe {
             pg_sys::PushCopiedSnapshot(self.0);

@@ -105,7 +105,7 @@ impl Snap {
 
     /// The tuple's visibility to a [plain](Self::is_plain) snapshot, if hint bits and the snapshot's xmin are enough to decide it.
     #[inline]
-    pub fn certainly_sees(self, header: &pg_sys::HeapTupleHeaderData) -> Option<bool> {
+    pub(crate) fn certainly_sees(self, header: &pg_sys::HeapTupleHeaderData) -> Option<bool> {
         const DELETED: u32 = pg_sys::HEAP_XMAX_COMMITTED;
         let mask = u32::from(header.t_infomask);
         let is_older = |xid| precedes(xid, self.oldest());

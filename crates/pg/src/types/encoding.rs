@@ -71,7 +71,7 @@ pub fn database_to_utf8(text: &[u8]) -> std::borrow::Cow<'_, [u8]> {
 }
 
 /// The name of a column in UTF-8.
-pub fn utf8_name(attribute: &pg_sys::FormData_pg_attribute) -> String {
+pub(crate) fn utf8_name(attribute: &pg_sys::FormData_pg_attribute) -> String {
     let name: Vec<_> = attribute.attname.data.iter().map(|byte| *byte as u8).take_while(|byte| *byte != 0).collect();
     String::from_utf8_lossy(&database_to_utf8(&name)).into_owned()
 }

@@ -7,7 +7,7 @@ use crate::pg_sys::{self, FunctionCallInfo};
 ///
 /// # Safety
 /// `info` must be the frame of a receive function.
-pub unsafe fn rest_of_message(info: FunctionCallInfo) -> Vec<u8> {
+pub(crate) unsafe fn rest_of_message(info: FunctionCallInfo) -> Vec<u8> {
     // SAFETY: the first argument is a `StringInfo`, whose cursor lies within its initialized bytes.
     unsafe {
         let message = frame::argument(info, 0).value.cast_mut_ptr::<pg_sys::StringInfoData>();

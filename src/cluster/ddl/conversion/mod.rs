@@ -6,20 +6,20 @@
 //! - [`obstacles`], [`column_types`]: unsupported features.
 //! - [`pending_keys`], [`waiting`], [`dependents`]: foreign keys, views and functions of a converted table.
 
-pub mod column_types;
-pub mod concurrent;
-pub mod dependents;
-pub mod distribute;
-pub mod extension_tables;
-pub mod gather;
-pub mod hypertable;
-pub mod linked_tables;
-pub mod new_tables;
-pub mod obstacles;
-pub mod pending_keys;
-pub mod reference;
-pub mod remote_table;
-pub mod shard;
+pub(super) mod column_types;
+pub(in crate::cluster) mod concurrent;
+pub(super) mod dependents;
+pub(super) mod distribute;
+pub(super) mod extension_tables;
+mod gather;
+pub(super) mod hypertable;
+pub(in crate::cluster) mod linked_tables;
+pub(in crate::cluster) mod new_tables;
+pub(super) mod obstacles;
+pub(super) mod pending_keys;
+pub(super) mod reference;
+pub(super) mod remote_table;
+pub(super) mod shard;
 pub mod single_shard;
-pub mod undistribute;
-pub mod waiting;
+pub(super) mod undistribute;
+pub(super) mod waiting;

@@ -3,7 +3,7 @@
 //! On a cluster, [`catalog`] shows pg_dump each distributed table as an ordinary table, whose COPY reads all nodes in pg_dump's REPEATABLE READ
 //! transaction. [`restore`] distributes it again. [`guards`] refuses dumps that would be partial or inconsistent.
 
-pub mod catalog;
+pub(super) mod catalog;
 mod guards;
 mod part_schemas;
 mod patterns;

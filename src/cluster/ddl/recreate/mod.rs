@@ -1,7 +1,7 @@
 //! Deparses tables and other objects into DDL, to create them on another node or to compare them.
 
-pub mod attachments;
-pub mod canonical;
+pub(super) mod attachments;
+pub(in crate::cluster) mod canonical;
 pub mod definitions;
-pub mod grantors;
-pub mod table_ddl;
+pub(super) mod grantors;
+pub(super) mod table_ddl;

@@ -4,12 +4,12 @@
 //! - [`consumers`]: the slots of each node. [`handover`]: conversions and removals that take rows to another stream.
 //! - [`subscriptions`]: refuses those that would write one node only. [`known_tables`]: finds those that need a refresh.
 
-pub mod consumers;
-pub mod definition;
+pub(in crate::cluster) mod consumers;
+pub(in crate::cluster) mod definition;
 mod handover;
-pub mod known_tables;
-pub mod publications;
-pub mod subscriptions;
+pub(in crate::cluster) mod known_tables;
+pub(in crate::cluster) mod publications;
+pub(in crate::cluster) mod subscriptions;
 mod truncate;
 
 pub use handover::{Handover, before_node_removal};

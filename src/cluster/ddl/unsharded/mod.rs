@@ -7,7 +7,7 @@
 //! - [`materialized`]: REFRESH. [`request`]: the steps for which there is no statement.
 
 pub mod materialized;
-pub mod request;
+pub(super) mod request;
 pub mod reshape;
 
 pub use crate::pg::catalog::unsharded::{Rows, is, is_remote, rows};

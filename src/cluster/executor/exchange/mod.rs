@@ -10,7 +10,7 @@
 mod batch;
 mod routing;
 mod spool;
-pub mod sql;
+pub(in crate::cluster) mod sql;
 pub mod statistics;
 mod store;
 

@@ -6,18 +6,18 @@
 //! - [`combine_distinct`] passes on the DISTINCT aggregates that the coordinator has combined.
 //! - [`participants`] finds the nodes that need a snapshot. [`remote_explain`] collects their plans.
 
-pub mod combine_distinct;
+pub(in crate::cluster) mod combine_distinct;
 mod fetch;
 mod inputs;
 mod local;
-pub mod lookup_cache;
+pub(in crate::cluster) mod lookup_cache;
 mod merge;
 mod numeric_state;
-pub mod participants;
-pub mod recheck;
+pub(in crate::cluster) mod participants;
+pub(in crate::cluster) mod recheck;
 pub mod remote_explain;
 mod remote_row;
-pub mod row_locks;
+pub(in crate::cluster) mod row_locks;
 mod rows;
-pub mod scan;
+pub(in crate::cluster) mod scan;
 mod stream;

@@ -7,7 +7,7 @@
 use super::participant::control::Request;
 use super::participant::scope::{self as local, Join};
 use crate::cluster::metadata::map::{self, NodeId};
-use crate::cluster::participant::relay::visibility::{self, OpenScope};
+use crate::cluster::participant::backend::visibility::{self, OpenScope};
 use crate::cluster::participant::relay::{self};
 use crate::cluster::transaction::snapshot::{self, DistributedSnapshot};
 use crate::cluster::transaction::unseen;

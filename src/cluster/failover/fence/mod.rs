@@ -4,9 +4,9 @@
 //! a deadline, the lease, so it closes by itself if that worker stalls. It covers every database of the server.
 
 mod enforce;
-pub mod isolation;
-pub mod sessions;
-pub mod settings;
+pub(super) mod isolation;
+pub(in crate::cluster) mod sessions;
+pub(in crate::cluster) mod settings;
 
 pub use enforce::{check_copy, check_plan};
 pub use orochi_raft::peers;

@@ -1,9 +1,9 @@
 //! Membership changes: `add_node` and `remove_node`, on both the calling server and the remote one.
 
 mod admission;
-pub mod large_objects;
-pub mod local_objects;
-pub mod own_address;
+pub(in crate::cluster) mod large_objects;
+pub(in crate::cluster) mod local_objects;
+pub(in crate::cluster) mod own_address;
 
 pub use local_objects::move_local_objects;
 

@@ -7,7 +7,7 @@
 //! - [`limits`]: the order that hot standby requires. [`drift`]: settings in heartbeats. [`secrets`]: log redaction.
 
 mod coordinator;
-pub mod drift;
+pub(in crate::cluster) mod drift;
 mod limits;
 mod participant;
 mod protocol;

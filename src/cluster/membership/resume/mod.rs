@@ -3,7 +3,7 @@
 //! If the cluster still has a quorum, the server replaces the lost member. Otherwise all nodes [`refound`] the cluster. They find each other by their
 //! [`record`], and talk by the [`protocol`].
 
-pub mod protocol;
+pub(in crate::cluster) mod protocol;
 mod record;
 mod refound;
 

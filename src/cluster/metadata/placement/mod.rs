@@ -8,7 +8,7 @@
 
 mod cache;
 pub mod cutover;
-pub mod subscriptions;
+pub(in crate::cluster) mod subscriptions;
 
 pub use cache::{get as of, shard_of, table_of_shard};
 

@@ -6,7 +6,7 @@
 //! - [`sql`]: the functions. [`distribution`]: local and single-shard tables. [`split`]: more shards for a group.
 //! - [`step`]: each node's part.
 
-pub mod distribution;
-pub mod split;
+pub(super) mod distribution;
+pub(super) mod split;
 mod sql;
 mod step;

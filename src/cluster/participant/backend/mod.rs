@@ -5,8 +5,8 @@
 
 pub mod notify;
 pub mod registry;
-pub mod session;
-pub mod visibility;
+pub(in crate::cluster) mod session;
+pub(in crate::cluster) mod visibility;
 
 use super::protocol::{Incarnation, Origin};
 use crate::cluster::metadata::map::{self, NodeId, Version};

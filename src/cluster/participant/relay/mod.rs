@@ -7,13 +7,13 @@
 //! - [`route`]: links that relay. [`peer`]: calls and mirrored subtransactions. [`wire`]: their transport.
 //! - [`execute`]: the receiving end. [`visibility`]: what it sees. [`deferred`]: triggers that fire at commit.
 
-pub mod deferred;
+pub(in crate::cluster) mod deferred;
 mod execute;
 mod peer;
 mod route;
 mod wire;
 
-pub use super::backend::{is_relay_available as is_available, is_upstream, visibility};
+pub use super::backend::{is_relay_available as is_available, is_upstream};
 pub use execute::depth;
 pub use execute::origin as nested_origin;
 pub use peer::{Peer, end_subtransaction};

@@ -7,10 +7,10 @@
 //! - [`operators`] makes operators explicit where the syntax cannot name their schema.
 //! - [`expression`] deparses parts of plans, and [`template`] whole queries. [`verify`] parses the results again in test builds.
 
-pub mod assignments;
-pub mod expression;
-pub mod operators;
-pub mod template;
+mod assignments;
+pub(in crate::cluster) mod expression;
+pub(in crate::cluster) mod operators;
+pub(in crate::cluster) mod template;
 mod verify;
 
 use crate::pg::catalog::{self, Catalog};

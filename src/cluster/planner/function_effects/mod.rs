@@ -3,7 +3,7 @@
 //! PostgreSQL records no dependencies for a body that is a string. So each word in it stands for all relations and functions of that name,
 //! in any schema. This errs towards too many. Compiled functions are assumed to use none.
 
-pub mod session_use;
+pub(super) mod session_use;
 mod source;
 
 pub use source::Settings;

@@ -6,7 +6,7 @@
 //!
 //! [`Analysis`] proves that a node has all rows that it needs, and a [`placeholder`] takes the query's place.
 
-pub mod placeholder;
+pub(super) mod placeholder;
 mod split;
 mod union_limit;
 

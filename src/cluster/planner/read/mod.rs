@@ -9,26 +9,26 @@
 //!
 //! [`table_scope`] runs before planning, and [`row_locks`] after it.
 
-pub mod aggregate_pushdown;
+pub(super) mod aggregate_pushdown;
 mod bulk_fetch;
 mod combine_distinct;
 mod deduplication;
-pub mod estimate;
+pub(super) mod estimate;
 mod exchange_aggregate;
 mod exchange_join;
 mod join_inputs;
-pub mod join_pushdown;
+pub(super) mod join_pushdown;
 mod limit_pushdown;
-pub mod partial_aggregates;
-pub mod path;
-pub mod predicate_pushdown;
+pub(super) mod partial_aggregates;
+pub(super) mod path;
+pub(super) mod predicate_pushdown;
 mod relation;
-pub mod row_locks;
-pub mod select;
+pub(super) mod row_locks;
+pub(super) mod select;
 mod sort_keys;
 mod sorted_scan;
-pub mod statistics;
-pub mod table_scan;
-pub mod table_scope;
-pub mod union_all;
-pub mod unsharded_scan;
+pub(super) mod statistics;
+pub(super) mod table_scan;
+pub(super) mod table_scope;
+pub(super) mod union_all;
+pub(super) mod unsharded_scan;

@@ -8,8 +8,8 @@
 
 mod extensions;
 mod functions;
-pub mod hoisting;
-pub mod literals;
+pub(in crate::cluster) mod hoisting;
+pub(super) mod literals;
 mod objects;
 pub mod settings;
 mod types;

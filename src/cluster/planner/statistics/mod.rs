@@ -3,7 +3,7 @@
 //! - [`table`]: what is copied. [`worker`]: follows autovacuum.
 
 mod table;
-pub mod worker;
+pub(in crate::cluster) mod worker;
 
 use crate::cluster::metadata::definition::Distribution;
 use crate::cluster::metadata::map::{ClusterMap, NodeId};

@@ -7,8 +7,8 @@ mod ctes;
 mod forward;
 mod normalize;
 mod placement;
-pub mod serials;
-pub mod validate;
+pub(in crate::cluster) mod serials;
+pub(in crate::cluster) mod validate;
 
 pub use placement::place;
 

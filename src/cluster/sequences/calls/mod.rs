@@ -5,7 +5,7 @@
 //! - [`copy`] covers the defaults of COPY.
 
 pub mod copy;
-pub mod counter;
+pub(in crate::cluster) mod counter;
 mod functions;
 mod prefetch;
 pub mod rewrite;

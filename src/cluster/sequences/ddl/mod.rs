@@ -4,10 +4,10 @@
 //! returns 1, 1025, 2049 on node 1 and 2, 1026, 2050 on node 2. A security label records the increment and start that the user declared.
 //! Version 0.2.0-dev wrote no label; its shared sequences are recognized by the table that owns them.
 
-pub mod effects;
+pub(in crate::cluster) mod effects;
 pub mod parking;
-pub mod placement;
-pub mod setval;
+pub(in crate::cluster) mod placement;
+mod setval;
 
 use super::calls::counter;
 use super::home;

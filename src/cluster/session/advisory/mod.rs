@@ -7,10 +7,10 @@
 //! A participant passes every call to its coordinator, so triggers share the client's locks.
 
 mod aliases;
-pub mod fencing;
-pub mod held;
+pub(super) mod fencing;
+pub(super) mod held;
 mod lock;
-pub mod lock_node;
+pub(super) mod lock_node;
 mod timeout;
 
 pub use lock::Lock;

@@ -4,10 +4,10 @@
 //! - [`client`]: the client's process and connection. [`transaction_ids`]: IDs and snapshots. [`id_tables`]: the tables that store those.
 
 mod client;
-pub mod functions;
+pub(super) mod functions;
 mod id_tables;
 mod subject;
-pub mod transaction_ids;
+pub(in crate::cluster) mod transaction_ids;
 
 use super::redirect::{self, builtins};
 use crate::cluster::planner::function_effects::SNAPSHOT_FUNCTION;

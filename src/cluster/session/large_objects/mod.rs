@@ -3,8 +3,8 @@
 //! - [`functions`] runs each call on the object's node, in the session's transaction. [`statements`] does so for DDL.
 //! - [`catalog_queries`] serves client libraries and pg_dump.
 
-pub mod catalog_queries;
-pub mod functions;
+pub(in crate::cluster) mod catalog_queries;
+pub(super) mod functions;
 pub mod statements;
 
 use crate::cluster::metadata::map::{ClusterMap, NodeId};

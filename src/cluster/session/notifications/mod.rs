@@ -6,11 +6,11 @@
 //! - [`outbox`]: the sender's transaction. [`forwarder`]: the worker that delivers. [`receiver`]: its counterpart.
 
 mod channels;
-pub mod forwarder;
-pub mod listeners;
-pub mod outbox;
+pub(super) mod forwarder;
+pub(super) mod listeners;
+pub(super) mod outbox;
 mod receiver;
-pub mod subscribers;
+pub(super) mod subscribers;
 
 pub use channels::Channels;
 

@@ -5,7 +5,7 @@
 //!
 //! - [`builtins`]: the functions. [`guard`]: refuses the calls that the planner never sees.
 
-pub mod builtins;
+pub(in crate::cluster) mod builtins;
 pub mod guard;
 
 use crate::cluster::metadata::map::{self, Version};

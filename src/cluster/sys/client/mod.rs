@@ -1,8 +1,8 @@
 //! Connections to other servers through libpq.
 
-pub mod host_cache;
+pub(in crate::cluster) mod host_cache;
 pub mod libpq;
-pub mod reattach;
-pub mod remote;
-pub mod row_buffer;
+mod reattach;
+pub(in crate::cluster) mod remote;
+pub(in crate::cluster) mod row_buffer;
 pub mod socket;

@@ -7,7 +7,7 @@ use super::{Isolation, fixed, gate, isolation, running, transfer};
 use crate::cluster::metadata::map::NodeId;
 use crate::cluster::metadata::part;
 use crate::cluster::participant;
-use crate::cluster::participant::relay::visibility::{SNAPSHOT_IN_USE, issuer};
+use crate::cluster::participant::backend::visibility::{SNAPSHOT_IN_USE, issuer};
 use crate::cluster::transaction::commit_order::{self, Timestamp};
 use crate::pg::catalog::relations;
 use crate::pg::error::{OrRaise, OrochiError};

@@ -16,7 +16,7 @@ mod reader;
 mod reads;
 pub mod release;
 mod running;
-pub mod standby_reads;
+pub(in crate::cluster) mod standby_reads;
 mod tables;
 mod transfer;
 

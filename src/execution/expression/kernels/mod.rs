@@ -3,22 +3,22 @@
 //! A kernel never raises an error of its own. It declines the batch, or the rows that are invalid or unusual, and PostgreSQL evaluates those.
 
 mod arguments;
-pub mod arrays;
+pub(super) mod arrays;
 mod case_folding;
-pub mod casts;
+pub(super) mod casts;
 mod clock;
-pub mod coarsening;
+pub(super) mod coarsening;
 mod extract;
-pub mod intervals;
-pub mod jsonb;
+pub(super) mod intervals;
+pub(super) mod jsonb;
 mod like;
 mod math;
-pub mod md5;
-pub mod numerics;
-pub mod regex;
-pub mod strings;
+pub(super) mod md5;
+pub(super) mod numerics;
+pub(super) mod regex;
+pub(super) mod strings;
 mod substring;
-pub mod timestamps;
+pub(super) mod timestamps;
 pub use crate::pg::pg_sys::Oid;
 pub use arguments::Arguments;
 use orochi_kernels::batch::Values;

@@ -1,16 +1,16 @@
 //! The ClusterWrite node. It performs the whole write when it is first asked for a row, and then returns the stored RETURNING rows.
 
 mod broadcast;
-pub mod callback;
+mod callback;
 mod constants;
 mod coordinator;
 mod exchange;
 mod explain;
-pub mod insert;
+pub(super) mod insert;
 mod insert_buffer;
 mod merge;
 mod modify;
-pub mod reads;
+pub(in crate::cluster) mod reads;
 mod returning;
 mod strategies;
 mod subquery;

@@ -9,7 +9,7 @@ use super::statement_triggers::Report;
 use crate::cluster::executor::write::row_store::Row;
 use crate::cluster::executor::write::tree;
 use crate::cluster::metadata::map::NodeId;
-use crate::cluster::participant::relay::visibility::ScopeId;
+use crate::cluster::participant::backend::visibility::ScopeId;
 use crate::cluster::sys::deparsed::Deparsed;
 use crate::cluster::sys::privileges::CheckAs;
 use crate::cluster::transaction::snapshot;

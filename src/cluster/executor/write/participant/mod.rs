@@ -1,7 +1,7 @@
 //! What a node does for a coordinator's write, besides executing fragments.
 
-pub mod cascade;
-pub mod control;
-pub mod replay;
-pub mod scope;
-pub mod statement_triggers;
+pub(super) mod cascade;
+pub(in crate::cluster) mod control;
+pub(super) mod replay;
+pub(super) mod scope;
+pub(super) mod statement_triggers;

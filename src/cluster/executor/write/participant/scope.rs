@@ -1,7 +1,7 @@
 //! Statement scopes on the node that executes fragments: a level of the AFTER trigger queue, a command ID and a snapshot.
 
 use crate::cluster::metadata::map::NodeId;
-use crate::cluster::participant::relay::visibility::{self, OpenScope, ScopeId};
+use crate::cluster::participant::backend::visibility::{self, OpenScope, ScopeId};
 use crate::cluster::participant::relay::{self};
 use crate::cluster::transaction::snapshot;
 use crate::pg::catalog::relations;

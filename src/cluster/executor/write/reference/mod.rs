@@ -6,9 +6,9 @@
 //! An INSERT that needs nothing but its rows is sent to every copy instead. The first node goes first, so its unique indexes decide
 //! between concurrent inserts without a table lock.
 
-pub mod capture;
-pub mod row_finder;
-pub mod row_format;
+pub(super) mod capture;
+pub(super) mod row_finder;
+pub(super) mod row_format;
 
 use super::target::Target;
 use crate::cluster::sys::{deparsed, privileges};
