@@ -1,7 +1,7 @@
 //! Tracks writes of a transaction that are invisible to one of its backends, so that reads fail instead of missing
 //! them.
 //!
-//! Only for cluster version 1, which has no [nested statements](super::connection::relay).
+//! Only for cluster version 1, which has no [nested statements](crate::cluster::participant::relay).
 //!
 //! A trigger on a participant reaches further nodes through that participant's connections, in separate transactions.
 //! These and the coordinator's remote transactions cannot see each other's writes. So both sides exchange the tables

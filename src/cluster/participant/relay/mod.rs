@@ -5,7 +5,7 @@
 //! statements too, so calls nest across nodes as they do in one process.
 //!
 //! - [`route`]: links that relay. [`peer`]: calls and mirrored subtransactions. [`wire`]: their transport.
-//! - [`execute`]: the receiving end. [`visibility`]: what it sees. [`deferred`]: triggers that fire at commit.
+//! - [`execute`]: the receiving end. [`backend::visibility`](super::backend::visibility): what it sees. [`deferred`]: triggers that fire at commit.
 
 pub(in crate::cluster) mod deferred;
 mod execute;
