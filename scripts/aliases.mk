@@ -1,7 +1,7 @@
 # Released make targets, which keep working but are not listed. Add none: use make bench NAME=... or make test-all TESTS=...
 
 # Each runs one test file.
-single := acceptance approximate basic-sql bloom bulk-changes citus-page cluster-connections cluster-hypertables cluster-maintenance cluster-objects \
+single := acceptance approximate bloom bulk-changes citus-page cluster-connections cluster-hypertables cluster-maintenance cluster-objects \
   cluster-plans cluster-queries cluster-raft cluster-reads cluster-statements cluster-tables cluster-transactions cluster-writes columnar-scan \
   commit-races compaction copy-faults copy-workers crash differential docs error-fields exhausted-memory extension-upgrade faults fetches \
   functions hot-rows hypertable-crash hypertables inspect jobs join-sizes joined-subqueries known-marks large-writes mover mover-fire objects \
@@ -16,6 +16,9 @@ reuse: export OROCHI_RELEASE := $(if $(filter full,$(SIZE)),1,0)
 # What tests of full size print are figures.
 $(single):
 	@scripts/test server tests/*/test_$(subst -,_,$@).py $(if $(filter full,$(SIZE)),-rP)
+
+basic-sql:
+	@scripts/test server tests/sql $(if $(filter full,$(SIZE)),-rP)
 
 smoke:
 	@scripts/test smoke

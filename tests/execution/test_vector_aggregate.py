@@ -1,6 +1,6 @@
 """Aggregation of batches: when it is planned, what EXPLAIN says of it, and that it keeps to memory, temporary files and time that it is given.
 
-That its results are a heap's is what basic/aggregates.sql, test_query_fuzz.py and test_tpch.py show.
+That its results are a heap's is what sql/aggregates.sql, test_query_fuzz.py and test_tpch.py show.
 """
 
 import pytest

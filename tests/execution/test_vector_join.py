@@ -1,6 +1,6 @@
 """Joins of batches: when they are planned, what EXPLAIN says of them, and that they keep to memory, temporary files and time that they are given.
 
-That their results are a heap's is what basic/joins.sql, test_query_fuzz.py and test_tpch.py show.
+That their results are a heap's is what sql/joins.sql, test_query_fuzz.py and test_tpch.py show.
 """
 
 import pytest

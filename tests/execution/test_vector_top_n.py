@@ -1,6 +1,6 @@
 """The first rows of batches: when they are planned, what EXPLAIN says of them, how little is read, and what happens when memory and time run out.
 
-That the rows are a heap's is what basic/top_n.sql and test_query_fuzz.py show.
+That the rows are a heap's is what sql/top_n.sql and test_query_fuzz.py show.
 """
 
 import pytest

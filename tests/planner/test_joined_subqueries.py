@@ -1,6 +1,6 @@
 """Correlated aggregates: which are planned as joins, with groups or with lateral subqueries.
 
-That their results are a heap's is what basic/subqueries.sql, test_query_fuzz.py and test_tpch.py show.
+That their results are a heap's is what sql/subqueries.sql, test_query_fuzz.py and test_tpch.py show.
 """
 
 import pytest

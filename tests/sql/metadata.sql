@@ -1,0 +1,45 @@
+-- Numbers of rows, least and greatest values of whole tables, which the metadata of stripes may say: with deleted rows, fresh ones, and while tables change.
+-- @slow
+SET max_parallel_workers_per_gather = 0;
+CREATE TABLE w (id int, i2 int2, i8 int8, d date, ts timestamptz, f float8, t text, n numeric(10,2), empty int);
+INSERT INTO w SELECT g, g % 1000 - 500, g * 10000000000::int8, date '2020-01-01' + g % 3000, timestamptz '2020-01-01 00:00:00+00' + g * interval '1 minute', g / 3.0, 'text ' || g, g / 100.0, NULL
+  FROM generate_series(1, 20000) g;
+SELECT count(*), count(id), count(empty), min(id), max(id), min(empty), max(empty) FROM w;
+SELECT min(i2), max(i2), min(i8), max(i8), min(d), max(d), min(ts), max(ts) FROM w;
+SELECT count(*), min(f), max(f), min(t), max(t), min(n), max(n) FROM w;
+SELECT count(*) FILTER (WHERE id > 5), max(id) FROM w;
+SELECT count(DISTINCT id), max(id) FROM w;
+SELECT count(*) + max(id) * 2, min(id + 1) FROM w HAVING count(*) > 5;
+SELECT count(*), max(id) FROM w WHERE id > 15000;
+SELECT count(*), max(id) FROM w WHERE false;
+DELETE FROM w WHERE id IN (1, 2, 20000, 777);
+SELECT count(*), count(id), min(id), max(id), max(ts) FROM w;
+INSERT INTO w (id, ts) VALUES (-5, '2100-01-01'), (NULL, NULL);
+SELECT count(*), count(id), min(id), max(id), max(ts) FROM w;
+BEGIN;
+DELETE FROM w WHERE id > 19000;
+UPDATE w SET id = id - 100000 WHERE id = 500;
+SELECT count(*), count(id), min(id), max(id) FROM w;
+SAVEPOINT s;
+DELETE FROM w;
+SELECT count(*), count(id), min(id), max(id) FROM w;
+ROLLBACK TO s;
+SELECT count(*), count(id), min(id), max(id) FROM w;
+ROLLBACK;
+SELECT count(*), count(id), min(id), max(id) FROM w;
+ALTER TABLE w ADD COLUMN late int DEFAULT 7;
+SELECT count(*), count(late), min(late), max(late), max(id) FROM w;
+ALTER TABLE w DROP COLUMN i8;
+SELECT count(*), max(d), max(id) FROM w;
+ALTER TABLE w ALTER COLUMN id TYPE int8;
+SELECT count(*), min(id), max(id) FROM w;
+SELECT (SELECT max(id) FROM w x WHERE x.id < g * 1000) FROM generate_series(1, 3) g;
+SELECT g, (SELECT count(*) FROM w) + g FROM generate_series(1, 3) g;
+BEGIN;
+DECLARE c CURSOR FOR SELECT count(*), max(id) FROM w;
+DELETE FROM w WHERE id > 100;
+FETCH 1 FROM c;
+COMMIT;
+SELECT count(*), max(id) FROM w;
+TRUNCATE w;
+SELECT count(*), count(id), min(id), max(id) FROM w;
