@@ -25,7 +25,7 @@ class Tables:
     """Distributed tables on three servers, and the same in a database "plain" on the first of them, where they are not distributed."""
 
     def __init__(self, servers):
-        nodes = Nodes(servers, cluster_version=4)
+        nodes = Nodes(servers)
         nodes.publish(**GROUPS)
         self.sessions = [nodes.connect(node) for node in range(1, NODES + 1)]
         self.plain = servers[0].connect("plain")

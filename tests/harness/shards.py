@@ -15,10 +15,11 @@ CONFIG = {"orochi.enable_ddl_propagation": "off"}
 class Nodes:
     """Servers with the same database, and connections to it."""
 
-    def __init__(self, servers, database="postgres", cluster_version=1):
+    def __init__(self, servers, database="postgres", cluster_version=None):
         self.servers, self.database = servers, database
         self.version = 0
-        self.cluster_version = cluster_version
+        # Without a map, a server reports the highest version of its library.
+        self.cluster_version = cluster_version or int(servers[0].scalar("SELECT orochi.cluster_version()", database=database))
         self.groups = {}
         self.publish()
         # A server that has not found a map does not look again.
