@@ -8,7 +8,7 @@ import threading
 
 import pytest
 
-from harness import decoding, process, settings
+from harness import deadlines, decoding, process, settings
 from harness import server as servers
 from harness.cluster import Cluster
 from harness.server import Installation, Server
@@ -46,8 +46,10 @@ def pytest_report_header(config):
 
 
 def pytest_collection_modifyitems(items):
-    """Gives every test a timeout, unless it has its own."""
+    """Gives every test a timeout, unless it has its own, and marks those whose helpers have deadlines."""
     for item in items:
+        if deadlines.has_deadline(item):
+            item.add_marker(pytest.mark.deadline)
         if not item.get_closest_marker("timeout"):
             item.add_marker(pytest.mark.timeout(settings.TIMEOUT))
 

@@ -168,6 +168,7 @@ def only_leader(servers):
     return found[0] if len(found) == 1 else None
 
 
+@pytest.mark.deadline
 def test_the_leader_steps_down(cluster):
     """Another one leads then."""
     before = agree(cluster.servers)
@@ -181,6 +182,7 @@ def test_the_leader_steps_down(cluster):
 
 
 @pytest.mark.slow
+@pytest.mark.deadline
 def test_killed_nodes(cluster):
     """Nodes are killed, most often the leader: the others agree on what is asked of them, and all have it in the end."""
     acknowledged, times = set(), []
@@ -211,6 +213,7 @@ def test_killed_nodes(cluster):
 
 
 @pytest.mark.slow
+@pytest.mark.deadline
 def test_silent_nodes(cluster):
     """Servers that are there and say nothing, as if their hosts were gone, are named by the others, with what to do."""
     agree(cluster.servers)

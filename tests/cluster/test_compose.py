@@ -12,7 +12,7 @@ import pytest
 from harness import process, settings
 
 yaml = pytest.importorskip("yaml")
-pytestmark = [pytest.mark.slow, pytest.mark.once, pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")]
+pytestmark = [pytest.mark.slow, pytest.mark.once, pytest.mark.deadline, pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")]
 PACKAGING = Path(__file__).resolve().parents[2] / "packaging"
 PASSWORD = "a:b\\c 'd' $e&"
 

@@ -10,7 +10,7 @@ from harness import machines, process, settings
 from harness.server import Server
 from harness.session import ok, perform
 
-pytestmark = [pytest.mark.once, pytest.mark.skipif(not settings.COLUMNAR, reason="heap is tested against heap")]
+pytestmark = [pytest.mark.deadline, pytest.mark.once, pytest.mark.skipif(not settings.COLUMNAR, reason="heap is tested against heap")]
 
 TIMEOUT = 60
 SUPERSEDED = "Another server has taken over the node."

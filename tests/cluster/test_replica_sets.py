@@ -12,7 +12,7 @@ from harness.server import Server
 from harness.session import perform
 from harness.trio import attempt
 
-pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
+pytestmark = [pytest.mark.deadline, pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")]
 
 WAITING = "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'INSERT INTO t%'"
 

@@ -337,6 +337,7 @@ def cancel_after(session, sql, seconds):
 
 
 @pytest.mark.slow
+@pytest.mark.deadline
 def test_sorts_end_when_they_are_cancelled(server, database):
     """Sorting the rows of a stripe, and finding the first rows of many, look for a cancel all the time."""
     session = server.connect(database)

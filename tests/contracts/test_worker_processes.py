@@ -37,6 +37,7 @@ def _alarms(server, database=DATABASES[0]):
 
 
 @pytest.mark.slow
+@pytest.mark.deadline
 def test_a_process_is_free(server):
     """However many databases have the extension, a row that needs a chunk is stored at once, and health() has nothing to say."""
     for _ in range(20):

@@ -11,7 +11,7 @@ from harness.isolation.run import CONFIG, Run
 from harness.isolation.verdict import during_failures, during_moves, verify
 from harness.isolation.workloads import all_workloads
 from harness.machines import Machines
-from harness.rolling_upgrade import old_machines, upgrade_machines
+from harness.rolling_upgrade import RELEASES, old_machines, upgrade_machines
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 
@@ -114,6 +114,7 @@ def test_standby_reads(installation, nemesis):
 
 
 @pytest.mark.slow
+@pytest.mark.old_release(RELEASES[0])
 def test_rolling_upgrade(installation):
     """No write is lost while the versions are mixed, and all guarantees hold afterwards, also in sessions that stay connected."""
     with old_machines(installation, config=CONFIG, relayed=True) as machines:

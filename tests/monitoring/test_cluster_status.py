@@ -79,6 +79,7 @@ def check_replication_lag(primary, standby, observer):
 
 
 @pytest.mark.slow
+@pytest.mark.deadline
 def test_cluster(installation, copies):
     # The long timeout prevents a failover on a busy machine.
     with monitoring.three_nodes(installation, {"orochi.failover_timeout": "60s"}) as (first, second, third):

@@ -305,6 +305,7 @@ def test_killed_moves(tiers, shared, store):
 
 
 @pytest.mark.slow
+@pytest.mark.deadline
 def test_store_away(tiers, shared, store):
     """Without the store a cold chunk gives a clear error and health() says why, other chunks answer, and nothing is lost."""
     ok(tiers, "INSERT INTO cold VALUES ('2025-01-01', -5, 'here', 1); INSERT INTO warm VALUES ('2025-01-01', -5, 'here', 1)")

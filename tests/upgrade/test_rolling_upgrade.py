@@ -9,6 +9,6 @@ pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extensi
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", [pytest.param(release, marks=pytest.mark.old_release(release)) for release in RELEASES])
 def test_no_write_is_lost(installation, release):
     upgrade_under_load(installation, release)
