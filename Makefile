@@ -6,6 +6,7 @@
 #   NAME            the benchmark that make bench runs; default tpch
 #   ARGS            further arguments of a benchmark, such as --queries 1,6 (--help lists them)
 #   TESTS           files or folders to which make test-all and make test-full are limited
+#   JOB             names or patterns of the jobs to which make test-all is limited; list lists them
 #   OROCHI_TEST_18  1: make test runs the tests of tests/ on PostgreSQL 18 built with assertions, and those of tests/every_major.txt on PG_CONFIG's server;
 #                   0: all on PG_CONFIG's server. Default 1, or 0 if PG_CONFIG is set
 ifndef PG_CONFIG
@@ -59,8 +60,10 @@ endif
 test: ## run the gate: a fixed set of tests with a fixed seed
 	@$(run_tests) gate
 
-test-all: ## also run the slow tests, resuming an unfinished run; TESTS=... selects server tests
-	@$(run_tests) all $(TESTS)
+# JOB does not come from the environment, where a CI system may have set it.
+JOB :=
+test-all: ## also run the slow tests, as jobs whose results are kept; JOB=list lists them, JOB=... and TESTS=... select
+	@$(run_tests) all $(if $(filter list,$(JOB)),--list) $(patsubst %,'--job=%',$(filter-out list,$(JOB))) $(TESTS)
 
 test-full: ## full-size fuzz and crash runs, PostgreSQL's own suites and all majors; TESTS=... selects server tests
 	@scripts/test-full $(TESTS)

@@ -78,6 +78,8 @@ export CARGO_PGRX_DISABLE_GC_SECTIONS_WORKAROUND=1
 # as a build of the tests does, so that both share what is compiled.
 export PGRX_BUILD_FLAGS=--examples
 cargo_inputs=(Cargo.toml Cargo.lock build.rs clippy.toml orochi.control crates examples sql src tests/files)
+# They need the servers of scripts/upgrade.
+major_upgrade_tests=(tests/upgrade/test_upgrade.py tests/upgrade/test_major_version.py tests/upgrade/test_ctl_major_upgrade.py)
 
 # Runs a command as a named step, and adds its time and result to the summary that .ci/run prints.
 step() {

@@ -8,7 +8,7 @@ permissions:
 jobs:
   test-all:
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 180
+    timeout-minutes: 360
     container: rust:1.95-bookworm
     strategy:
       fail-fast: false
@@ -33,4 +33,6 @@ jobs:
             /var/cache/orochi
           key: ${{ runner.os }}-${{ runner.arch }}-cargo-
       - name: All tests with a new seed, and clippy for PostgreSQL 16 and 17
+        env:
+          OROCHI_SEED: ${{ github.run_number }}${{ matrix.on_18 }}
         run: make test-all OROCHI_TEST_18=${{ matrix.on_18 }}

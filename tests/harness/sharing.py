@@ -1,10 +1,9 @@
 """A plugin with which several pytest processes share a suite: a file belongs to the process that reaches it first.
 
 The most expensive files start first, so that the processes finish together. A file whose tests all pass leaves their costs
-in the results directory, and a later run with that directory skips it unless it has changed.
+in the results directory, and a later run with that directory skips it unless its inputs (inputs.py) or its selected tests have changed.
 """
 
-import hashlib
 import re
 from collections import Counter, defaultdict
 from pathlib import Path
@@ -12,12 +11,13 @@ from urllib.parse import quote
 
 import pytest
 
-from . import costs
+from . import costs, inputs
 
 
 def pytest_addoption(parser):
     parser.addoption("--suite", choices=list(costs.BUDGETS), default="server", help="selects the recorded costs and the budget")
     parser.addoption("--results", type=Path, help="the directory through which the processes coordinate; remove its *.claimed files to resume")
+    parser.addoption("--only", type=Path, help="a file with the names of the tests to run, as jobs.py writes it")
     parser.addoption("--gate", action="store_true", help="skip slow tests, and fail if the recorded costs of the others exceed the budget")
 
 
@@ -49,6 +49,10 @@ def slow_items(items):
     return set(filter(is_slow, items))
 
 
+def result_path(results, file, digest, state):
+    return results / f"{quote(file, safe='')}.{digest}.{state}"
+
+
 class SharedRun:
     def __init__(self, config):
         self.config = config
@@ -60,16 +64,29 @@ class SharedRun:
         self.current = None
         self.clock = 0.0
         self.expected = 0.0
+        self.only = set(config.option.only.read_text(encoding="utf-8").splitlines()) if config.option.only else None
+        self.only_paths = {config.rootpath / costs.file_of(name) for name in self.only or ()}
 
-    def path(self, file, suffix):
-        return self.config.option.results / f"{quote(file, safe='')}.{suffix}"
+    def path(self, file, state):
+        return result_path(self.config.option.results, file, self.digests[file], state)
 
-    def passed_path(self, file):
-        return self.path(file, f"{self.digests[file]}.passed")
+    def pytest_ignore_collect(self, collection_path):
+        """Collecting all files would take longer than many jobs."""
+        if self.only is not None and collection_path.match("test_*.py") and collection_path not in self.only_paths:
+            return True
+        return None
+
+    def select(self, items):
+        items[:] = [item for item in items if costs.name_of(item.nodeid) in self.only]
+        missing = self.only - {costs.name_of(item.nodeid) for item in items}
+        if missing:
+            raise pytest.UsageError(f"these tests of the job were not collected: {', '.join(sorted(missing))}")
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, items):
         options = self.config.option
+        if self.only is not None:
+            self.select(items)
         if options.gate:
             slow = slow_items(items)
             self.config.hook.pytest_deselected(items=list(slow))
@@ -82,7 +99,10 @@ class SharedRun:
         # The sort is stable, so the tests of a file keep their order.
         items.sort(key=lambda item: (-totals[costs.file_of(item.nodeid)], costs.file_of(item.nodeid)))
         self.remaining.update(costs.file_of(item.nodeid) for item in items)
-        self.digests = {file: hashlib.sha256((self.config.rootpath / file).read_bytes()).hexdigest()[:16] for file in totals}
+        names = defaultdict(list)
+        for item in items:
+            names[costs.file_of(item.nodeid)].append(costs.name_of(item.nodeid))
+        self.digests = {file: inputs.digest(self.config.rootpath / file, names[file]) for file in names}
 
     def pytest_report_collectionfinish(self):
         return f"recorded cost: {self.expected:.0f} CPU seconds"
@@ -92,7 +112,7 @@ class SharedRun:
             self.path(file, "claimed").touch(exist_ok=False)
         except FileExistsError:
             return False
-        return not self.passed_path(file).exists()
+        return not self.path(file, "passed").exists()
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_protocol(self, item):
@@ -129,7 +149,7 @@ class SharedRun:
         file = costs.file_of(nodeid)
         self.remaining[file] -= 1
         if not self.remaining[file]:
-            costs.write(self.path(file, "failed") if file in self.failed else self.passed_path(file), self.measured[file])
+            costs.write(self.path(file, "failed" if file in self.failed else "passed"), self.measured[file])
 
     def pytest_terminal_summary(self, terminalreporter):
         terminalreporter.line(f"measured cost: {sum(file.total() for file in self.measured.values()):.0f} CPU seconds in {len(self.measured)} files")
