@@ -231,7 +231,6 @@ def test_rights(nodes):
     first.close()
 
 
-@pytest.mark.xfail(strict=True, raises=StopIteration, reason="expects a line Nodes in every generic plan, but one that is bound to a local shard has none")
 def test_one_node_by_key(sessions, request):
     """A row is asked for only where it lies, and the plan is PostgreSQL's own if that is here."""
     request.addfinalizer(lambda: ok(sessions[0], "DISCARD ALL"))
@@ -243,7 +242,7 @@ def test_one_node_by_key(sessions, request):
         ok(session, "SET plan_cache_mode = force_generic_plan")
         ok(session, "PREPARE by_key (smallint) AS SELECT price FROM orders WHERE id = $1")
         generic = [explained(session, f"EXECUTE by_key ({key})") for key in range(1, 20)]
-        asked.append([next(line for line in plan if line.startswith("Nodes:"))[7:] or None for plan in generic])
+        asked.append([next((line[7:] for line in plan if line.startswith("Nodes:")), "") or None for plan in generic])
         assert [ok(session, f"EXECUTE by_key ({key})") for key in (1, 2, 3, 4)] == [[("1.25",)], [("2.50",)], [("3.75",)], [("5.00",)]]
         assert ok(session, "EXECUTE by_key (NULL)") == []
         if session.server_version >= 160000:
