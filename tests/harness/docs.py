@@ -28,7 +28,9 @@ def blocks(page):
     found = [Block(text.count("\n", 0, match.start("sql")) + 1, match["sql"], dict(_COMMENT.findall(match["comments"])), match["output"])
              for match in _EXAMPLE.finditer(text)]
     assert len(found) == len(re.findall(r"^```sql$", text, re.M)), f"{page.name} has an unterminated block"
-    assert sum(len(block.marks) for block in found) == len(re.findall(r"^<!--", text, re.M)), f"{page.name} has an unknown or misplaced comment"
+    # scripts/private_state.py delimits its tables with comments.
+    comments = re.findall(r"^<!--(?! /?marks\b)", text, re.M)
+    assert sum(len(block.marks) for block in found) == len(comments), f"{page.name} has an unknown or misplaced comment"
     return found
 
 
