@@ -35,6 +35,7 @@ static ALLOCATOR: pg::memory::reserve::Allocator = pg::memory::reserve::Allocato
 /// Called when the library is loaded: by the postmaster if preloaded, else by the first session that needs it.
 #[pgrx::pg_guard]
 pub extern "C-unwind" fn _PG_init() {
+    pg::error::init();
     pg::server::silence_backtraces();
     define_settings();
     pg::server::shmem::init();

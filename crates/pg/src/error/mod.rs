@@ -7,6 +7,7 @@ pub mod report;
 pub use capture::Failure;
 
 use pgrx::prelude::*;
+use std::sync::OnceLock;
 
 use crate::pg_sys;
 use crate::pg_sys::panic::ErrorReport;
@@ -94,6 +95,14 @@ pub enum OrochiError {
     Internal(String),
 }
 
+/// Unset in the programs of unit tests. They have no server to link with, so their code must not refer to it.
+static RAISE: OnceLock<fn(OrochiError) -> !> = OnceLock::new();
+
+/// Makes [`OrochiError::raise`] report to PostgreSQL. First in `_PG_init`.
+pub fn init() {
+    RAISE.get_or_init(|| OrochiError::raise_in_server);
+}
+
 impl OrochiError {
     /// The error's SQLSTATE.
     pub fn sqlstate(&self) -> PgSqlErrorCode {
@@ -160,10 +169,13 @@ impl OrochiError {
 
     /// Raises the error. Rust frames above unwind; PostgreSQL sees an ordinary ERROR.
     pub fn raise(self) -> ! {
-        // The unit test binary is not linked with a server.
-        if cfg!(test) {
-            panic!("{self}");
+        match RAISE.get() {
+            Some(raise) => raise(self),
+            None => panic!("{self}"),
         }
+    }
+
+    fn raise_in_server(self) -> ! {
         if let Self::Reported(report) = &self {
             report.raise();
         }
