@@ -21,6 +21,8 @@ from .programs import run
 MINIMUM_VERSIONS = {15: (2, 41), 16: (2, 46), 17: (2, 53), 18: (2, 56)}
 #: Prefix of a command that must not outlive this program.
 WITH_PARENT = ("setpriv", "--pdeathsig", "INT")
+#: They do not access the repository, and refuse its options on the command line.
+LOCAL_ACTIONS = ("start", "stop")
 
 
 def is_witness(data: Path) -> bool:
@@ -46,8 +48,9 @@ class Repository:
         self.timeout = timeout
         directory = directory or config_directory()
         self.command = ["pgbackrest", f"--config={directory / PGBACKREST_FILE}"]
+        self.storage_options: list[str] = []
         if (directory / AUTHORITY_FILE).stat().st_size:
-            self.command.append(f"--repo1-storage-ca-file={directory / AUTHORITY_FILE}")
+            self.storage_options.append(f"--repo1-storage-ca-file={directory / AUTHORITY_FILE}")
 
     @staticmethod
     @contextlib.contextmanager
@@ -61,14 +64,17 @@ class Repository:
             yield Repository(Path(directory))
 
     def run(self, action: str, *arguments: str) -> str:
+        options = [] if action in LOCAL_ACTIONS else self.storage_options
         try:
-            done = subprocess.run([*WITH_PARENT, *self.command, action, *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True,
+            done = subprocess.run([*WITH_PARENT, *self.command, *options, action, *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True,
                                   errors="replace", cwd="/", env=environment_with({}), timeout=self.timeout)
         except subprocess.TimeoutExpired:
             raise Failure(f"pgbackrest {action} timed out") from None
         # pgBackRest only warns about a misspelled option.
         if done.returncode != 0 or "contains invalid option" in done.stderr:
-            raise Failure(f"pgbackrest {action} failed: {done.stderr.strip()}")
+            # Newer versions print errors of the command line to stdout.
+            usage_error = done.stdout if done.stdout.startswith("P00  ERROR:") else ""
+            raise Failure(f"pgbackrest {action} failed: {(done.stderr or usage_error).strip()}")
         if done.stderr:
             say(f"pgbackrest {action}: {done.stderr.strip()}")
         return done.stdout

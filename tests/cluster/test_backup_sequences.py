@@ -214,7 +214,7 @@ class Scenario:
             {'' if self.directory else f'--repo1-storage-ca-file={DATA}/shared/repository-ca.crt'} \
             --repo1-retention-full-type=count --repo1-retention-full=1 expire; do sleep 1; done""")
         self.create_point(f"renewed_{len(self.transfers)}")
-        run(self.machines[0], later(15, "orochi_ctl backup now"))
+        assert "could not expire" not in run(self.machines[0], later(15, "orochi_ctl backup now"))
 
     def kill_after(self, machine, command, seconds):
         run(machine, f"timeout --foreground -s KILL {seconds:.1f} {command}", None)
