@@ -6,6 +6,7 @@ import psycopg2
 import pytest
 
 from harness.cluster import Cluster
+from harness.process import wait_until
 from harness.session import ok, perform
 
 
@@ -123,7 +124,8 @@ def test_idle_transaction_holds_no_snapshot(nodes, create):
     ok(session, "BEGIN")
     for statement in statements:
         ok(session, statement)
-        assert [server.query(holders) for server in nodes.servers] == [[], []], statement
+        # The recovery job holds a snapshot for a moment. One of the idle session would stay.
+        wait_until(lambda: not any(server.query(holders) for server in nodes.servers), 10, f"no snapshot after {statement}")
     ok(session, "DECLARE c CURSOR FOR TABLE t")
     nodes.query("DELETE FROM t")
     assert ok(session, "SELECT count(*) FROM t") == [("0",)]
