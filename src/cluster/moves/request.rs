@@ -6,7 +6,7 @@ use super::locking::Scope;
 use super::unsharded;
 use super::{cold, launch, locking, measurement, progress, replay, staging};
 use crate::cluster::ddl::here;
-use crate::cluster::metadata::map::{self, NodeId};
+use crate::cluster::metadata::map::{self, NodeId, Version};
 use crate::cluster::transport::rpc::{Mode, Rpc, in_parallel};
 use crate::columnar::mover::handover::{self, ColdStripe};
 use crate::pg::catalog::unsharded::Rows;
@@ -89,7 +89,6 @@ pub enum Request {
         shard: u32,
         number: u32,
     },
-    /// Since cluster version 3.
     Batch(Vec<Request>),
 }
 
@@ -120,6 +119,10 @@ impl Rpc for Request {
             Self::Measure | Self::StartMover { .. } | Self::Progress { .. } => Mode::Autocommit,
             _ => Mode::Writing,
         }
+    }
+
+    fn since(&self) -> Version {
+        if matches!(self, Self::Batch(_)) { Version::V3 } else { Version::V1 }
     }
 
     fn check_privilege(request: Option<&Self>) -> Result<(), OrochiError> {

@@ -1,7 +1,10 @@
 //! Requests between nodes. A request and its answer travel as JSON, through one SQL function for each type of request.
+//!
+//! They use the session's links, and so need a cluster map and a primary at the far end. Settings, `resume_node()` and `health()`
+//! must also reach standbys, witnesses and servers outside the cluster, and open their own connections.
 
 use super::{Reply, acquire};
-use crate::cluster::metadata::map::{self, NodeId};
+use crate::cluster::metadata::map::{self, NodeId, Version};
 use crate::pg::error::OrochiError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -23,6 +26,9 @@ pub trait Rpc: Serialize + DeserializeOwned {
     const CALL: &str;
 
     fn mode(&self) -> Mode;
+
+    /// The first cluster version in which all nodes know the request. Callers choose another way before it.
+    fn since(&self) -> Version;
 
     /// Fails unless the sender may make the request, which is `None` if it is malformed.
     fn check_privilege(request: Option<&Self>) -> Result<(), OrochiError>;
@@ -69,6 +75,12 @@ pub fn in_parallel<'a, R: Rpc + 'a, T: DeserializeOwned>(
 fn send<R: Rpc>(request: &R, node: NodeId) -> Result<Option<Reply>, OrochiError> {
     if map::current()?.is_none_or(|map| map.me == node) {
         return Ok(None);
+    }
+    if map::cluster_version() < request.since() {
+        return Err(OrochiError::Internal(format!(
+            "a request to node {node} needs cluster version {}",
+            request.since().0
+        )));
     }
     let argument = [encode(request)?];
     let reply = match request.mode() {

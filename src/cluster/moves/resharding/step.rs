@@ -4,6 +4,7 @@ use crate::cluster::ddl::conversion::{concurrent, linked_tables};
 use crate::cluster::ddl::{here, key};
 use crate::cluster::metadata::definition::{self, Distribution};
 use crate::cluster::metadata::map::NodeId;
+use crate::cluster::metadata::map::Version;
 use crate::cluster::metadata::map::moves::Resharding;
 use crate::cluster::moves::catalog::{self, Definition};
 use crate::cluster::moves::request::Request;
@@ -68,6 +69,10 @@ impl Rpc for Step {
             Self::CheckDistribution { .. } | Self::CheckSplit { .. } => Mode::Autocommit,
             _ => Mode::Writing,
         }
+    }
+
+    fn since(&self) -> Version {
+        Version::V3
     }
 
     fn check_privilege(_: Option<&Self>) -> Result<(), OrochiError> {

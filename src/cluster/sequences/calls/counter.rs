@@ -1,7 +1,7 @@
 //! Operations on the counter of a single-counter sequence, from any node. The caller checks privileges.
 
 use super::prefetch;
-use crate::cluster::metadata::map::{self, NodeId};
+use crate::cluster::metadata::map::{self, NodeId, Version};
 use crate::cluster::participant;
 use crate::cluster::sequences::home;
 use crate::cluster::transport::rpc::{Mode, Rpc};
@@ -139,7 +139,6 @@ fn draw_here(oid: Oid, count: usize) -> Vec<i64> {
     drawn
 }
 
-/// Since cluster version 2.
 #[derive(Serialize, Deserialize)]
 struct Request(Name, Operation);
 
@@ -149,6 +148,10 @@ impl Rpc for Request {
     fn mode(&self) -> Mode {
         // In a block, the lock on the counter makes ALTER SEQUENCE wait for this transaction.
         if state::is_block() { Mode::Reading } else { Mode::Autocommit }
+    }
+
+    fn since(&self) -> Version {
+        Version::V2
     }
 
     /// The coordinator has checked the user's privileges. The call must be the top-level statement, because other internal ones run user code.
