@@ -152,7 +152,7 @@ impl ScanNode {
         unsafe { &(*self.state).ss }
     }
 
-    pub fn index(self) -> Rel<'static> {
+    pub fn index(&self) -> Rel<'_> {
         // SAFETY: a running node keeps its index open.
         unsafe { Rel::new((*self.state).iss_RelationDesc) }
     }

@@ -189,7 +189,7 @@ pub fn complete(
 ) -> Result<(), OrochiError> {
     let Some(batches) = &mut state.batches else { return Ok(()) };
     let (columns, len) = std::mem::take(&mut batches.last);
-    let (desc, table) = (state.scan.table_scan(), state.scan.table().descriptor());
+    let (desc, table) = (state.scan.table_scan(), state.scan.descriptor());
     let mut input = TableInput { scan: desc, desc: table, kinds: &batches.kinds, columns, len, rows: *rows };
     for (number, (column, root)) in batch.columns.iter_mut().zip(&batches.output).enumerate() {
         if !is_present(number) {
@@ -225,7 +225,7 @@ pub fn next(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Option<
 fn next_in_table(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
     let (node, desc) = (state.scan.node().base(), state.scan.table_scan());
     let Some(batches) = state.batches.as_mut().filter(|_| !desc.is_null()) else { return Ok(None) };
-    let (kinds, table) = (batches.kinds.clone(), state.scan.table().descriptor());
+    let (kinds, table) = (batches.kinds.clone(), state.scan.descriptor());
     if let Some((rows, columns)) = batches.overflow.take() {
         batches.program.release_batch();
         let input = TableInput { scan: desc, desc: table, kinds: &kinds, columns, len: batches.last.1, rows };

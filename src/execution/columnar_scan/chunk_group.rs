@@ -29,7 +29,9 @@ impl ChunkGroup {
             return None;
         }
         tables_in_use::protect_plan(scan.node().executor(), Partitions::Listed);
-        Some(Self { scan, first: scan.table(), chunks, claimed: AtomicUsize::new(0), shared: None })
+        // SAFETY: the executor keeps the node's own table open until the query ends.
+        let first = unsafe { scan.table().for_scan() };
+        Some(Self { scan, first, chunks, claimed: AtomicUsize::new(0), shared: None })
     }
 
     /// Points the node to the next chunk; false if there is none.

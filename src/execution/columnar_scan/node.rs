@@ -24,7 +24,7 @@ use crate::execution::expression::kind_of;
 use crate::pg::Rel;
 use crate::pg::compat::custom_scan;
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::executor::{CustomNode, ExecNode, NodeExplain, Slot, SlotKind};
+use crate::pg::executor::{CustomNode, Descriptor, ExecNode, NodeExplain, Slot, SlotKind};
 use crate::pg::ffi::unguarded;
 use crate::pg::node::named_columns::wanted_columns;
 use crate::pg::node::{Nil, NodeList, field, nodes, set};
@@ -77,8 +77,14 @@ impl ColumnarScan {
     }
 
     /// In a chunk group, the current chunk.
-    pub fn table(self) -> Rel<'static> {
+    pub fn table(&self) -> Rel<'_> {
         self.0.relation().unwrap_or_else(|| unreachable!("scan without a relation"))
+    }
+
+    /// The row type of [`Self::table`]. In a chunk group, it must not be kept beyond the chunk.
+    pub(super) fn descriptor(self) -> Descriptor<'static> {
+        // SAFETY: the executor keeps the table open, and a group keeps its chunk open until the scan moves on.
+        unsafe { self.table().for_scan() }.descriptor()
     }
 
     /// The table's range table index.
@@ -124,7 +130,7 @@ impl ColumnarScan {
     }
 
     pub fn finder(self) -> Finder<'static> {
-        Finder { relation: self.index(), desc: self.table().descriptor(), parent: Some(self.0.base()) }
+        Finder { relation: self.index(), desc: self.descriptor(), parent: Some(self.0.base()) }
     }
 
     /// # Safety

@@ -72,6 +72,7 @@ unsafe extern "C-unwind" fn begin(raw: *mut CustomScanState, estate: *mut pg_sys
             .zip(node.relation())
             .ok_or_else(|| OrochiError::Internal("PackedIndexScan has no index plan".into()))
             .or_raise();
+        let table = table.for_scan();
         let row = if plan.is_index_only() {
             node.executor().new_table_slot(table)
         } else {

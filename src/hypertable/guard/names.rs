@@ -42,7 +42,8 @@ pub unsafe extern "C-unwind" fn watch(query: *mut QueryDesc) {
     fn visit(node: *mut PlanState) {
         // SAFETY: the walker passes the initialized nodes of the query.
         let Some(statement) = unsafe { ExecNode::of(node) }.downcast::<ModifyTableState>() else { return };
-        let table = statement.root_target().open_table();
+        let target = statement.root_target();
+        let table = target.open_table();
         // SAFETY: the executor holds the table open, and no node is running yet.
         unsafe {
             if (table.is_partitioned() || (*(*table.raw()).rd_rel).relispartition && !map::is_absent())

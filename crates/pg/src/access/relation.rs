@@ -10,7 +10,7 @@ use std::marker::PhantomData;
 
 /// A relation that stays open for `'r`, usually the borrow of an [`OpenRel`].
 ///
-/// `'static` stands for a relation that PostgreSQL keeps open for a scan, plan node or trigger. The compiler does not check its use.
+/// That of a scan, plan node or trigger borrows from their handle. State that outlasts the borrow uses [`Rel::for_scan`].
 #[derive(Clone, Copy)]
 pub struct Rel<'r>(pg_sys::Relation, PhantomData<&'r ()>);
 
@@ -20,6 +20,15 @@ impl<'r> Rel<'r> {
     #[inline]
     pub unsafe fn new(relation: pg_sys::Relation) -> Self {
         Self(relation, PhantomData)
+    }
+
+    /// A handle for the state of a scan or plan node, which has no lifetime.
+    ///
+    /// # Safety
+    /// The relation must stay open while that state is used.
+    #[inline]
+    pub unsafe fn for_scan(self) -> Rel<'static> {
+        Rel(self.0, PhantomData)
     }
 
     /// The raw pointer, for PostgreSQL's functions.

@@ -35,6 +35,7 @@ node_states! {
     GatherMergeState: T_GatherMergeState,
     GatherState: T_GatherState,
     IndexOnlyScanState: T_IndexOnlyScanState,
+    SampleScanState: T_SampleScanState,
     IndexScanState: T_IndexScanState,
     LimitState: T_LimitState,
     LockRowsState: T_LockRowsState,
@@ -235,7 +236,7 @@ impl CustomNode {
 
     /// `None` unless the node scans one relation.
     #[inline]
-    pub fn relation(self) -> Option<Rel<'static>> {
+    pub fn relation(&self) -> Option<Rel<'_>> {
         let relation = self.ss.ss_currentRelation;
         // SAFETY: the executor keeps the relation open.
         (!relation.is_null()).then(|| unsafe { Rel::new(relation) })

@@ -25,7 +25,7 @@ impl Ref<ModifyTableState> {
 
 impl Ref<ResultRelInfo> {
     #[inline]
-    pub fn open_table(self) -> Rel<'static> {
+    pub fn open_table(&self) -> Rel<'_> {
         // SAFETY: the executor holds its result relations open.
         unsafe { Rel::new(self.ri_RelationDesc) }
     }

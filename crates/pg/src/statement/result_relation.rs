@@ -65,7 +65,7 @@ impl ResultRelation {
     }
 
     #[inline]
-    pub fn table(self) -> Rel<'static> {
+    pub fn table(&self) -> Rel<'_> {
         // SAFETY: the table of a handle is open.
         unsafe { Rel::new(self.ri_RelationDesc) }
     }

@@ -43,7 +43,7 @@ impl TransitionTables {
         Some(Self { executor, relation, captures })
     }
 
-    pub fn table(self) -> Rel<'static> {
+    pub fn table(&self) -> Rel<'_> {
         self.relation.table()
     }
 

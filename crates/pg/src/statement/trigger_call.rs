@@ -32,7 +32,7 @@ impl<'a> TriggerCall<'a> {
     }
 
     #[inline]
-    pub fn table(self) -> Rel<'static> {
+    pub fn table(&self) -> Rel<'_> {
         // SAFETY: the executor keeps the table open while its trigger runs.
         unsafe { Rel::new(self.0.tg_relation) }
     }

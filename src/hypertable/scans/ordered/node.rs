@@ -41,7 +41,9 @@ fn begin(node: CustomNode, _: ExecFlags) -> Result<State, OrochiError> {
 
 impl State {
     fn new(node: CustomNode) -> Option<Self> {
-        let (scan, table) = (node.plan(), node.relation()?);
+        let scan = node.plan();
+        // SAFETY: the executor keeps the node's table open until the query ends.
+        let table = unsafe { node.relation()?.for_scan() };
         let (plan, time) = (Plan::decode(nodes!(scan.custom_private))?, TimeColumn::of(table)?);
         Some(Self {
             plan,
