@@ -61,6 +61,11 @@ impl AlignedBuf {
         Ok(())
     }
 
+    /// Shortens the contents.
+    pub(crate) fn truncate(&mut self, len: usize) {
+        self.len = self.len.min(len);
+    }
+
     /// The contents.
     #[inline]
     pub fn as_slice(&self) -> &[u8] {

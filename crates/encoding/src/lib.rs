@@ -30,11 +30,13 @@ pub use bytes::{checksum, same_bytes};
 pub use codecs::compress::Method;
 pub use codecs::decimal::{Decimal, Parts as NumericParts, canonical as canonical_numeric};
 pub use codecs::decode::Decoder;
+pub use codecs::single::ValueDecoder;
+pub use codecs::wide::read_wide_value;
 pub use decoded::filter::first_integer;
+pub use decoded::image;
 pub use decoded::selection::{Selection, Test};
 pub use decoded::values::{next_value, value_at, varlena_content};
 pub use decoded::vector::{Nulls, Vector};
-pub use decoded::{flat, image};
 pub use error::EncodingError;
 pub use run::{RunWriter, decode_run};
 pub use stripe::delete_bitmap::DeleteBitmap;
@@ -43,7 +45,8 @@ pub use stripe::footer::{ColumnEntry, Footer, Position};
 pub use stripe::meta::{BlobRef, ColdRef, StripeMeta};
 pub use stripe::permutation::Permutation;
 pub use stripe::reader::{
-    ByteSource, check_filter, may_have, read_directory, read_footer, read_row_block, read_statistics, read_vector,
+    ByteSource, check_filter, may_have, read_directory, read_footer, read_payload, read_row_block, read_statistics,
+    read_vector,
 };
 pub use stripe::row_numbers::RowBlock;
 pub use stripe::writer::{Finished, StripeSummary, StripeWriter};

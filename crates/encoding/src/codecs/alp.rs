@@ -113,6 +113,14 @@ impl Float for f32 {
 }
 
 impl Exponents {
+    fn read(cursor: &mut Cursor<'_>) -> Result<Self> {
+        let exponents = Exponents { e: cursor.u8()?, f: cursor.u8()? };
+        if exponents.e.max(exponents.f) > MAX_EXPONENT || exponents.e.min(exponents.f) > 0 {
+            return Err(EncodingError::inconsistent(WHAT, "invalid exponents"));
+        }
+        Ok(exponents)
+    }
+
     #[inline]
     fn to_integer<F: Float>(self, value: F) -> Option<i64> {
         // Without the factor that is 1, for a division takes as long as all the rest.
@@ -230,10 +238,7 @@ pub(crate) fn decode<F: Float, const LEN: usize>(
     out: &mut [[u8; LEN]],
     bytes_of: impl Fn(F) -> [u8; LEN],
 ) -> Result<usize> {
-    let exponents = Exponents { e: cursor.u8()?, f: cursor.u8()? };
-    if exponents.e.max(exponents.f) > MAX_EXPONENT || exponents.e.min(exponents.f) > 0 {
-        return Err(EncodingError::inconsistent(WHAT, "invalid exponents"));
-    }
+    let exponents = Exponents::read(cursor)?;
     let exceptions = Exceptions::skip(cursor, integers.len(), F::LEN, WHAT)?;
     integers::decode(cursor, integers, scratch)?;
     // One of the factors is 1.
@@ -254,6 +259,20 @@ pub(crate) fn decode<F: Float, const LEN: usize>(
         }
     })?;
     Ok(count)
+}
+
+/// One of the `count` numbers that [`encode`] wrote.
+pub(crate) fn get<F: Float>(
+    cursor: &mut Cursor<'_>,
+    count: usize,
+    index: usize,
+    scratch: &mut IntegerScratch,
+) -> Result<F> {
+    let exponents = Exponents::read(cursor)?;
+    match Exceptions::skip(cursor, count, F::LEN, WHAT)?.get(index)? {
+        Some(bits) => Ok(F::from_bits(bits)),
+        None => Ok(exponents.to_float(integers::get(cursor, count, index, scratch)?)),
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! for the rest. The low bits are bit-packed.
 
 use super::exceptions::{self, Exceptions};
-use super::pack::{pack, packed_len, unpack};
+use super::pack::{self, pack, packed_len, unpack};
 use crate::bytes::{Cursor, reserve};
 use crate::{EncodingError, Result};
 
@@ -71,8 +71,8 @@ pub(crate) fn encode(values: &[u64], scratch: &mut Vec<u64>, out: &mut Vec<u8>) 
     Ok(true)
 }
 
-/// Reads what [`encode`] wrote: the bits of as many doubles as `out` has places.
-pub(crate) fn decode(cursor: &mut Cursor<'_>, out: &mut [i64], codes: &mut Vec<u16>) -> Result<()> {
+/// The number of low bits, and the dictionary of high bits in their final position.
+fn read_dictionary(cursor: &mut Cursor<'_>) -> Result<(u8, [u64; ENTRIES])> {
     let (left, count) = (cursor.u8()?, usize::from(cursor.u8()?));
     if !LEFT_BITS.contains(&left) || !(1..=ENTRIES).contains(&count) {
         return Err(EncodingError::inconsistent(WHAT, "invalid split width or dictionary size"));
@@ -82,6 +82,21 @@ pub(crate) fn decode(cursor: &mut Cursor<'_>, out: &mut [i64], codes: &mut Vec<u
     for entry in entries.iter_mut().take(count) {
         *entry = u64::from(cursor.u16()?) << right;
     }
+    Ok((right, entries))
+}
+
+/// The bits of one of the `count` doubles that [`encode`] wrote.
+pub(crate) fn get(cursor: &mut Cursor<'_>, count: usize, index: usize) -> Result<u64> {
+    let (right, entries) = read_dictionary(cursor)?;
+    let exception = Exceptions::skip(cursor, count, LEFT_LEN, WHAT)?.get(index)?;
+    let code = pack::get(cursor, CODE_BITS, count, index)? as usize;
+    let low = pack::get(cursor, right, count, index)?;
+    Ok(low | exception.map_or(entries[code], |left| left << right))
+}
+
+/// Reads what [`encode`] wrote: the bits of as many doubles as `out` has places.
+pub(crate) fn decode(cursor: &mut Cursor<'_>, out: &mut [i64], codes: &mut Vec<u16>) -> Result<()> {
+    let (right, entries) = read_dictionary(cursor)?;
     let exceptions = Exceptions::skip(cursor, out.len(), LEFT_LEN, WHAT)?;
     codes.clear();
     reserve(codes, out.len())?;

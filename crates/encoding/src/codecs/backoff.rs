@@ -47,6 +47,8 @@ pub(crate) struct EncodingHistory {
     pub dictionary: Backoff,
     /// Symbols for what occurs often in texts.
     pub symbols: Backoff,
+    /// Whether an earlier vector was one for which symbols could be tried.
+    pub has_had_strings: bool,
     /// The symbols.
     pub lessons: SymbolCache,
     /// Set for subcolumns. Other columns must stay readable in footer version 2.

@@ -81,6 +81,16 @@ impl VectorCompressor {
         matches!(self.engine, Engine::Zstd(_))
     }
 
+    /// Whether it leaves all vectors as they are.
+    pub fn is_off(&self) -> bool {
+        matches!(self.engine, Engine::None)
+    }
+
+    /// The first bytes of the vector that was compressed last.
+    pub fn output(&self, len: usize) -> &[u8] {
+        &self.output[..len]
+    }
+
     /// Bytes of the buffer that compressed vectors go through.
     pub fn memory(&self) -> usize {
         self.output.capacity()

@@ -187,6 +187,15 @@ impl Decimal {
         Some(Decimal { value, scale })
     }
 
+    /// Drops the decimal places beyond a display scale, which are zeros.
+    #[inline(always)]
+    pub(crate) fn with_scale_at_most(self, scale: u8) -> Decimal {
+        if scale >= self.scale {
+            return self;
+        }
+        Decimal { value: self.value / POWERS[usize::from(self.scale - scale)] as i64, scale }
+    }
+
     /// Whether [`Self::render`] can write it.
     #[inline]
     pub fn is_small(self) -> bool {

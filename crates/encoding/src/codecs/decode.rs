@@ -5,7 +5,7 @@ use super::compress::{Method, decompress};
 use super::decimal::{MAX_SCALE, MIXED_SCALES, POWERS};
 use super::fsst_decode::FsstDecoder;
 use super::integers::{self, IntegerScratch};
-use super::{alp_rd, dictionary};
+use super::{alp_rd, dictionary, wide};
 use crate::bytes::{Cursor, checksum, reserve};
 use crate::decoded::values::{is_compressed, next_value};
 use crate::decoded::vector::{Vector, bitmap_len};
@@ -88,7 +88,7 @@ impl Decoder {
         let bitmap = bitmap_len(vector.rows, vector.null_count);
         if entry.encoding.is_plain() {
             decompress(entry.compression, bytes, vector.data.prepare(raw_len)?)?;
-            return plain(vector);
+            return plain(vector, entry.encoding);
         }
         let payload = if entry.compression == Method::None {
             bytes
@@ -100,13 +100,14 @@ impl Decoder {
         let payload = payload.get(bitmap..).unwrap_or_default();
         let job = Job { physical: vector.physical, rows: vector.rows, payload, max };
         match entry.encoding {
-            Encoding::Plain => Ok(()),
+            Encoding::Plain | Encoding::Wide => Ok(()),
             Encoding::Integers => self.integers(&job, vector),
             Encoding::Alp => self.alp(&job, vector),
             Encoding::AlpRd => self.alp_rd(&job, vector),
             Encoding::Dictionary => self.dictionary(&job, vector),
             Encoding::Decimal => self.decimal(&job, vector),
-            Encoding::Fsst => self.fsst(&job, vector),
+            Encoding::Fsst => self.fsst(&job, false, vector),
+            Encoding::SeekableFsst => self.fsst(&job, true, vector),
         }
     }
 
@@ -217,13 +218,20 @@ impl Decoder {
         cursor.finish()
     }
 
-    fn fsst(&mut self, job: &Job<'_>, vector: &mut Vector) -> Result<()> {
+    fn fsst(&mut self, job: &Job<'_>, has_checkpoints: bool, vector: &mut Vector) -> Result<()> {
         let Physical::Varlena { align } = job.physical else { return Err(misplaced()) };
-        self.fsst.get_or_insert_default().decode(job.payload, align, job.max, &mut self.scratch, vector)
+        self.fsst.get_or_insert_default().decode(
+            job.payload,
+            has_checkpoints,
+            align,
+            job.max,
+            &mut self.scratch,
+            vector,
+        )
     }
 }
 
-fn verify(entry: &VectorEntry, bytes: &[u8], max_raw: usize) -> Result<()> {
+pub(crate) fn verify(entry: &VectorEntry, bytes: &[u8], max_raw: usize) -> Result<()> {
     if bytes.len() != entry.stored_len as usize {
         return Err(EncodingError::truncated(WHAT, entry.stored_len as usize, bytes.len()));
     }
@@ -261,14 +269,14 @@ pub(crate) fn decode_in_place(
 ) -> Result<Vector> {
     verify(entry, vector.data.as_slice(), max_raw)?;
     let mut vector = reset(vector, column, entry);
-    plain(&mut vector).map(|()| vector)
+    plain(&mut vector, entry.encoding).map(|()| vector)
 }
 
-fn misplaced() -> EncodingError {
+pub(crate) fn misplaced() -> EncodingError {
     EncodingError::inconsistent(WHAT, "encoding is not valid for the column type")
 }
 
-fn ill_formed() -> EncodingError {
+pub(crate) fn ill_formed() -> EncodingError {
     EncodingError::inconsistent(WHAT, "invalid value length")
 }
 
@@ -285,7 +293,11 @@ fn take_nulls(nulls: &mut Vec<u8>, payload: &[u8], len: usize, rows: usize, null
 }
 
 /// Uses values where they lie behind the bitmap.
-fn plain(vector: &mut Vector) -> Result<()> {
+fn plain(vector: &mut Vector, encoding: Encoding) -> Result<()> {
+    if encoding == Encoding::Wide {
+        let len = vector.data.as_slice().len().checked_sub(wide::index_len(vector.rows)).ok_or_else(ill_formed)?;
+        vector.data.truncate(len);
+    }
     let (data, bitmap) = (vector.data.as_slice(), bitmap_len(vector.rows, vector.null_count));
     take_nulls(&mut vector.nulls, data, bitmap, vector.rows, vector.null_count)?;
     if let Physical::Fixed { len } = vector.physical {

@@ -8,6 +8,7 @@ use super::floats::FloatEncoder;
 use super::fsst::FsstEncoder;
 use super::integers::{self, IntegerScratch};
 use super::numbers::{each, load_integers};
+use super::wide;
 use crate::bytes::{align_up, reserve, with_capacity};
 use crate::decoded::values::{padding, skip_padding};
 use crate::summaries::sketch::Sketch;
@@ -17,6 +18,8 @@ use crate::{Encoding, Result};
 
 /// Values of this average size are compressed only if that saves an eighth.
 const WIDE_VALUE_BYTES: usize = 128;
+/// Uncompressed values of this average size get their own checksums, which add 3% at most.
+const INDEXED_VALUE_BYTES: usize = 256;
 
 /// Values of a vector that is about to be closed.
 #[derive(Clone, Copy)]
@@ -105,6 +108,24 @@ pub(crate) struct VectorEncoder {
     fsst: FsstEncoder,
     /// The vector before compression.
     payload: Vec<u8>,
+    /// Prefers encodings from which single values can be read.
+    pub is_seekable: bool,
+    budget: SeekBudget,
+}
+
+/// Limits the space that seekable strings add to a stripe.
+#[derive(Default)]
+struct SeekBudget {
+    /// The bytes that all vectors so far would take without them.
+    baseline: usize,
+    spent: usize,
+}
+
+impl SeekBudget {
+    /// What a vector may take instead of `len` bytes: a quarter more, as long as the stripe grows by under 4%.
+    fn allowed(&self, len: usize) -> usize {
+        len + (self.baseline / 25).saturating_sub(self.spent).min(len / 4)
+    }
 }
 
 impl VectorEncoder {
@@ -117,6 +138,8 @@ impl VectorEncoder {
             dictionary: Dictionary::default(),
             fsst: FsstEncoder::default(),
             payload: Vec::new(),
+            is_seekable: false,
+            budget: SeekBudget::default(),
         }
     }
 
@@ -145,7 +168,7 @@ impl VectorEncoder {
     ) -> Result<Encoded<'_>> {
         self.payload.clear();
         if source.null_count == source.rows {
-            return Ok(Encoded { encoding: Encoding::Plain, zone: None, raw: 0, method: Method::None, stored: &[] });
+            return Ok(Encoded::uncompressed(Encoding::Plain, None, &[]));
         }
         let head = align_up(source.nulls.len(), 8);
         reserve(&mut self.payload, head)?;
@@ -155,26 +178,57 @@ impl VectorEncoder {
         if let Some(sketch) = distinct {
             self.add_distinct(source, encoding, sketch);
         }
-        // Packed numbers and embeddings gain little, and every scan would pay for it.
-        let is_wide = self.payload.len() >= (source.rows - source.null_count) * WIDE_VALUE_BYTES;
-        let eighths = if encoding.is_packed() || is_wide { 7 } else { 8 };
+        let value_bytes = self.payload.len() / (source.rows - source.null_count);
+        // Packed numbers and embeddings gain little, and every scan would pay for it. So would each lookup in a dictionary.
+        let gains_little = encoding.is_packed()
+            || value_bytes >= WIDE_VALUE_BYTES
+            || (self.is_seekable && encoding == Encoding::Dictionary);
+        let eighths = if gains_little { 7 } else { 8 };
         let limit = if habits.compression.tries() { self.payload.len() * eighths / 8 } else { 0 };
-        let symbols_pay = !self.compressor.counts();
         let (method, stored) = self.compressor.compress(&self.payload, limit)?;
+        let stored_len = stored.len();
+        self.budget.baseline += stored_len;
         if limit > 0 {
             habits.compression.note(method != Method::None);
         }
-        if encoding == Encoding::Plain && symbols_pay && matches!(source.column.physical, Physical::Varlena { .. }) {
-            // To expand codes takes about as long as to decompress LZ4, and plain values are there at once.
-            let most = (self.payload.len() * 7 / 8).min(stored.len() * 15 / 16);
-            let head = self.payload.get(..head).unwrap_or_default();
-            let (fsst, scratch, lessons) = (&mut self.fsst, &mut self.scratch, &mut habits.lessons);
-            if habits.symbols.attempt(|| fsst.encode(source, head, most, lessons, scratch))? {
-                let stored = self.fsst.payload.as_slice();
-                return Ok(Encoded { encoding: Encoding::Fsst, zone, raw: stored.len(), method: Method::None, stored });
+
+        if encoding == Encoding::Plain && matches!(source.column.physical, Physical::Varlena { .. }) {
+            let may_index = self.is_seekable && method == Method::None && value_bytes >= INDEXED_VALUE_BYTES;
+            // Without compression, lookups count for more than size.
+            let prefers_index = may_index && self.compressor.is_off();
+            if !prefers_index && self.try_symbols(source, head, stored_len, habits)? {
+                self.budget.spent += self.fsst.payload.len().saturating_sub(stored_len);
+                let encoding = if self.is_seekable { Encoding::SeekableFsst } else { Encoding::Fsst };
+                return Ok(Encoded::uncompressed(encoding, zone, &self.fsst.payload));
+            }
+            if may_index {
+                wide::append_index(source, &mut self.payload)?;
+                return Ok(Encoded::uncompressed(Encoding::Wide, zone, &self.payload));
             }
         }
+        let stored = if method == Method::None { &self.payload } else { self.compressor.output(stored_len) };
         Ok(Encoded { encoding, zone, raw: self.payload.len(), method, stored })
+    }
+
+    /// Encodes strings with FSST; false if it is no better than the plain vector, which takes `stored_len` bytes.
+    fn try_symbols(
+        &mut self,
+        source: &Source<'_>,
+        head: usize,
+        stored_len: usize,
+        habits: &mut EncodingHistory,
+    ) -> Result<bool> {
+        let is_first = !std::mem::replace(&mut habits.has_had_strings, true);
+        // ZSTD is rarely larger, so symbols pay only in lookups, and their training not for a stripe of one vector.
+        if self.compressor.counts() && (!self.is_seekable || is_first) {
+            return Ok(false);
+        }
+        // To expand codes takes about as long as to decompress LZ4, and plain values are there at once.
+        let allowed = if self.is_seekable { self.budget.allowed(stored_len) } else { stored_len * 15 / 16 };
+        let limit = allowed.min(self.payload.len() * 7 / 8);
+        let head = self.payload.get(..head).unwrap_or_default();
+        self.fsst.is_seekable = self.is_seekable;
+        habits.symbols.attempt(|| self.fsst.encode(source, head, limit, &mut habits.lessons, &mut self.scratch))
     }
 
     /// Appends the values in the form that suits them, and finds their zone.
@@ -231,7 +285,7 @@ impl VectorEncoder {
             Encoding::Dictionary => {
                 self.dictionary.firsts().iter().filter_map(|row| source.value(*row as usize)).for_each(add);
             }
-            Encoding::Plain | Encoding::Fsst | Encoding::Alp | Encoding::AlpRd => source.values().for_each(add),
+            _ => source.values().for_each(add),
         }
     }
 
@@ -327,4 +381,10 @@ pub(crate) struct Encoded<'a> {
     pub raw: usize,
     pub method: Method,
     pub stored: &'a [u8],
+}
+
+impl<'a> Encoded<'a> {
+    fn uncompressed(encoding: Encoding, zone: Option<Zone>, stored: &'a [u8]) -> Self {
+        Self { encoding, zone, raw: stored.len(), method: Method::None, stored }
+    }
 }

@@ -41,6 +41,17 @@ impl<'a> Exceptions<'a> {
         Ok(Exceptions { cursor: kept, count, width, rows, what })
     }
 
+    /// The exception at an index, if there is one.
+    pub fn get(self, index: usize) -> Result<Option<u64>> {
+        let mut found = None;
+        self.each(|position, bits| {
+            if position == index {
+                found = Some(bits);
+            }
+        })?;
+        Ok(found)
+    }
+
     /// Hands out each exception with its index, which is below the number of rows.
     pub fn each(mut self, mut take: impl FnMut(usize, u64)) -> Result<()> {
         for _ in 0..self.count {

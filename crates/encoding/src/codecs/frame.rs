@@ -2,7 +2,7 @@
 //! (Goldstein, Ramakrishnan and Shaft, ICDE 1998; Zukowski et al., "Super-Scalar RAM-CPU Cache Compression", ICDE
 //! 2006).
 
-use super::pack::{MAX_WIDTH, Unpacked, pack, packed_len, unpack, width_of};
+use super::pack::{self, MAX_WIDTH, Unpacked, pack, packed_len, unpack, width_of};
 use super::prefix_sums;
 use crate::MAX_VECTOR_ROWS;
 use crate::bytes::{Cursor, put_varint, reserve};
@@ -218,6 +218,23 @@ pub(crate) fn decode<T: Unpacked>(cursor: &mut Cursor<'_>, out: &mut [T]) -> Res
             T::low_bits(base.wrapping_add(offset as i64));
     }
     Ok(())
+}
+
+/// Steps over a frame of `count` values, and returns one of them.
+pub(crate) fn get(cursor: &mut Cursor<'_>, count: usize, index: usize) -> Result<i64> {
+    let head = cursor.u8()?;
+    let base = unzigzag(cursor.varint()?);
+    let patch_count = if head & PATCHED == 0 { 0 } else { cursor.varint()? };
+    let mut patch = None;
+    for _ in 0..patch_count {
+        let position = cursor.varint()?;
+        let offset = cursor.varint()?;
+        if position == index as u64 {
+            patch = Some(offset);
+        }
+    }
+    let packed = pack::get(cursor, head & !PATCHED, count, index)?;
+    Ok(base.wrapping_add(patch.unwrap_or(packed) as i64))
 }
 
 /// Decodes a frame of differences and adds them up, starting from `before`.

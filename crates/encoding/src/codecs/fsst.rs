@@ -7,9 +7,9 @@ use fsst::{Compressor, CompressorParts, Symbol};
 
 use super::backoff::Backoff;
 use super::encode::Source;
-use super::fsst_decode::{COMPRESSED, LONG, SHORT, WHAT};
+use super::fsst_decode::{CHECKPOINT_ROWS, COMPRESSED, LONG, SHORT, WHAT};
 use super::integers::{self, IntegerScratch};
-use super::symbols::{ESCAPE, MAX_SYMBOL_LEN, MAX_SYMBOLS, SLACK, SymbolTable};
+use super::symbols::{ESCAPE, MAX_SYMBOL_LEN, MAX_SYMBOLS, SLACK, StoredSymbols, SymbolTable};
 use crate::Result;
 use crate::aligned::AlignedBuf;
 use crate::bytes::{Cursor, reserve, with_capacity};
@@ -69,6 +69,8 @@ pub(crate) struct FsstEncoder {
     symbols: Vec<(u8, [u8; MAX_SYMBOL_LEN])>,
     table: SymbolTable,
     expanded: AlignedBuf,
+    /// Adds checkpoints, from which single values can be found.
+    pub is_seekable: bool,
     /// What was written.
     pub payload: Vec<u8>,
 }
@@ -114,11 +116,32 @@ impl FsstEncoder {
         self.payload.extend_from_slice(head);
         let start = self.payload.len();
         SymbolTable::put(&self.symbols, &mut self.payload)?;
+        if self.is_seekable {
+            let Some(checkpoints) = self.checkpoints(source, start)? else { return Ok(false) };
+            integers::encode(&checkpoints, scratch, &mut self.payload)?;
+        }
         integers::encode(&self.kinds, scratch, &mut self.payload)?;
         integers::encode(&self.lens, scratch, &mut self.payload)?;
         reserve(&mut self.payload, self.codes.len())?;
         self.payload.extend_from_slice(&self.codes);
         Ok(self.payload.len() <= limit && self.expands_to(&contents, start)?)
+    }
+
+    /// The first code of each group of rows, by the symbols at `start` of the payload. `None` if a symbol spans two values.
+    fn checkpoints(&self, source: &Source<'_>, start: usize) -> Result<Option<Vec<i64>>> {
+        let lengths = StoredSymbols::read(&mut Cursor::new(&self.payload[start..], WHAT))?.lengths();
+        let mut checkpoints = with_capacity(source.rows.div_ceil(CHECKPOINT_ROWS))?;
+        let mut codes = self.codes.as_slice();
+        for (row, len) in self.lens.iter().enumerate() {
+            if row.is_multiple_of(CHECKPOINT_ROWS) {
+                checkpoints.push((self.codes.len() - codes.len()) as i64);
+            }
+            if !source.is_null(row) {
+                let Some((_, rest)) = lengths.split_after(codes, *len as usize) else { return Ok(None) };
+                codes = rest;
+            }
+        }
+        Ok(Some(checkpoints))
     }
 
     /// Takes the values apart; a NULL has the header and the length of what comes before it.

@@ -16,6 +16,9 @@ pub(crate) const SHORT: i64 = 0;
 pub(crate) const LONG: i64 = 1;
 pub(crate) const COMPRESSED: i64 = 2;
 
+/// A seekable vector lists the first code of each group of this many rows.
+pub(crate) const CHECKPOINT_ROWS: usize = 16;
+
 /// Bytes that are copied of a value whose length is less.
 const BLOCK: usize = SLACK;
 
@@ -44,6 +47,7 @@ impl FsstDecoder {
     pub fn decode(
         &mut self,
         payload: &[u8],
+        has_checkpoints: bool,
         align: u8,
         max: usize,
         scratch: &mut IntegerScratch,
@@ -51,12 +55,11 @@ impl FsstDecoder {
     ) -> Result<()> {
         let mut cursor = Cursor::new(payload, WHAT);
         self.table.read(&mut cursor)?;
-        for list in [&mut self.kinds, &mut self.lens] {
-            list.clear();
-            reserve(list, vector.rows)?;
-            list.resize(vector.rows, 0);
-            integers::decode(&mut cursor, list, scratch)?;
+        if has_checkpoints {
+            integers::get(&mut cursor, vector.rows.div_ceil(CHECKPOINT_ROWS), 0, scratch)?;
         }
+        integers::decode_list(&mut cursor, vector.rows, &mut self.kinds, scratch)?;
+        integers::decode_list(&mut cursor, vector.rows, &mut self.lens, scratch)?;
         let codes = cursor.rest();
         let (contents_len, len) = self.place(align.into(), vector)?;
         let limit = max.min(MAX_VECTOR_BYTES);
@@ -82,15 +85,9 @@ impl FsstDecoder {
                 vector.starts.push(0);
                 continue;
             }
-            let len = usize::try_from(*len).ok();
-            let (start, header) = match *kind {
-                SHORT => (end, 1),
-                LONG | COMPRESSED => (align_up(end, align), 4),
-                _ => return Err(EncodingError::inconsistent(WHAT, "unrecognized varlena header type")),
-            };
-            let limit = if *kind == SHORT { SHORT_LIMIT } else { LONG_LIMIT } - header;
-            let len = len.filter(|len| *len < limit);
-            let len = len.ok_or(EncodingError::inconsistent(WHAT, "value is too long for its varlena header"))?;
+            let len = *len as usize;
+            let header = header_len(*kind, len)?;
+            let start = if *kind == SHORT { end } else { align_up(end, align) };
             vector.starts.push(start as u32);
             vector.compressed |= *kind == COMPRESSED;
             contents_len += len;
@@ -116,9 +113,23 @@ impl FsstDecoder {
     }
 }
 
+/// The length of a kind of header, if it can describe `len` further bytes.
+#[inline(always)]
+pub(crate) fn header_len(kind: i64, len: usize) -> Result<usize> {
+    let (header, limit) = match kind {
+        SHORT => (1, SHORT_LIMIT),
+        LONG | COMPRESSED => (4, LONG_LIMIT),
+        _ => return Err(EncodingError::inconsistent(WHAT, "unrecognized varlena header type")),
+    };
+    if len >= limit - header {
+        return Err(EncodingError::inconsistent(WHAT, "value is too long for its varlena header"));
+    }
+    Ok(header)
+}
+
 /// Writes the header of a value of `len` bytes without it; returns what follows it.
 #[inline]
-fn put_header(place: &mut [u8], kind: i64, len: usize) -> &mut [u8] {
+pub(crate) fn put_header(place: &mut [u8], kind: i64, len: usize) -> &mut [u8] {
     if kind == SHORT {
         let Some((header, behind)) = place.split_first_mut() else { return &mut [] };
         *header = (len as u8 + 1) << 1 | 1;

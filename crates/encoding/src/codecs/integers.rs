@@ -224,11 +224,52 @@ pub(crate) fn decode(cursor: &mut Cursor<'_>, out: &mut [i64], scratch: &mut Int
     }
 }
 
+/// [`decode`] into a list, which gets `count` values.
+pub(crate) fn decode_list(
+    cursor: &mut Cursor<'_>,
+    count: usize,
+    list: &mut Vec<i64>,
+    scratch: &mut IntegerScratch,
+) -> Result<()> {
+    reserve(list, count.saturating_sub(list.len()))?;
+    list.resize(count, 0);
+    decode(cursor, list, scratch)
+}
+
+/// Steps over the `count` values that [`encode`] wrote, and returns one of them.
+pub(crate) fn get(cursor: &mut Cursor<'_>, count: usize, index: usize, scratch: &mut IntegerScratch) -> Result<i64> {
+    let mut whole = cursor.fork();
+    match cursor.u8()? {
+        FRAME => frame::get(cursor, count, index),
+        DICTIONARY => {
+            let entry_count = read_count(cursor, MAX_DISTINCT)?;
+            let mut entries = cursor.fork();
+            frame::get(cursor, entry_count, 0)?;
+            let code = frame::get(cursor, count, index)? as usize;
+            if code >= entry_count {
+                return Err(EncodingError::inconsistent(WHAT, "dictionary code is out of range"));
+            }
+            frame::get(&mut entries, entry_count, code)
+        }
+        // Differences and runs depend on all earlier values.
+        _ => {
+            let mut values = std::mem::take(&mut scratch.distinct);
+            decode_list(&mut whole, count, &mut values, scratch)?;
+            *cursor = whole;
+            scratch.distinct = values;
+            Ok(scratch.distinct[index])
+        }
+    }
+}
+
+fn read_count(cursor: &mut Cursor<'_>, limit: usize) -> Result<usize> {
+    let count = usize::try_from(cursor.varint()?).ok().filter(|count| (1..=limit).contains(count));
+    count.ok_or(EncodingError::inconsistent(WHAT, "list length is out of range"))
+}
+
 /// A count of at most `limit`, and a buffer with room for as many.
 fn read_list<'a>(cursor: &mut Cursor<'_>, limit: usize, list: &'a mut Vec<i64>) -> Result<&'a mut [i64]> {
-    let count = cursor.varint()?;
-    let count = usize::try_from(count).ok().filter(|count| (1..=limit).contains(count));
-    let count = count.ok_or(EncodingError::inconsistent(WHAT, "list length is out of range"))?;
+    let count = read_count(cursor, limit)?;
     list.clear();
     reserve(list, count)?;
     list.resize(count, 0);

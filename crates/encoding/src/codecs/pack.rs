@@ -160,6 +160,30 @@ pub(crate) fn unpack<T: Unpacked>(cursor: &mut Cursor<'_>, width: u8, base: T, o
     Ok(())
 }
 
+/// Steps over the `count` numbers that [`pack`] wrote, and returns one of them.
+pub(crate) fn get(cursor: &mut Cursor<'_>, width: u8, count: usize, index: usize) -> Result<u64> {
+    if width > MAX_WIDTH {
+        return Err(EncodingError::inconsistent(WHAT, "bit width exceeds 64"));
+    }
+    let bytes = cursor.bytes(packed_len(count, width))?;
+    let load = |offset: usize| load_padded(bytes.get(offset..).unwrap_or_default());
+    let mask = (1u128 << width) - 1;
+    let width = usize::from(width);
+    if count != MAX_VECTOR_ROWS {
+        return Ok((load(index * width / 8) >> (index * width % 8) & mask) as u64);
+    }
+
+    // The inverse of the order in `lanes!`. `FL_ORDER` is its own inverse.
+    let bits = width.next_power_of_two().max(8);
+    let lanes = MAX_VECTOR_ROWS / bits;
+    let lane = index % lanes;
+    let row = fastlanes::FL_ORDER[(index % 128 - lane) / 16] * 8 + index / 128;
+    let word = |block: usize| load((block * lanes + lane) * bits / 8) & ((1 << bits) - 1);
+    let block = row * width / bits;
+    let pair = word(block) | word(block + 1) << bits;
+    Ok((pair >> (row * width % bits) & mask) as u64)
+}
+
 fn unpack_stream<T: Unpacked>(bytes: &[u8], width: u8, base: T, out: &mut [T]) {
     let (mask, width) = (((1u128 << width) - 1) as u64, usize::from(width));
     if width == 0 {

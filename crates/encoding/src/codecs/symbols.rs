@@ -17,6 +17,76 @@ const STEP: usize = 8;
 /// Bytes that expanding may write beyond the last symbol: whole words are written, for that needs no loop.
 pub(crate) const SLACK: usize = STEP * MAX_SYMBOL_LEN;
 
+/// A symbol table as it is stored. For a few codes, searching it is faster than building a [`SymbolTable`].
+#[derive(Clone, Copy)]
+pub(crate) struct StoredSymbols<'a> {
+    /// The number of symbols of each length.
+    counts: &'a [u8],
+    bytes: &'a [u8],
+}
+
+impl<'a> StoredSymbols<'a> {
+    pub fn read(cursor: &mut Cursor<'a>) -> Result<Self> {
+        let counts = cursor.bytes(MAX_SYMBOL_LEN)?;
+        if counts.iter().map(|count| usize::from(*count)).sum::<usize>() > MAX_SYMBOLS {
+            return Err(EncodingError::inconsistent(WHAT, "too many symbols"));
+        }
+        let bytes = cursor.bytes((1..).zip(counts).map(|(len, count)| len * usize::from(*count)).sum())?;
+        Ok(Self { counts, bytes })
+    }
+
+    pub fn lengths(self) -> SymbolLengths {
+        let mut lengths = [0; 256];
+        let mut start = 0;
+        for (len, count) in (1..).zip(self.counts) {
+            lengths[start..start + usize::from(*count)].fill(len);
+            start += usize::from(*count);
+        }
+        SymbolLengths(lengths)
+    }
+
+    pub fn get(self, code: u8) -> Option<&'a [u8]> {
+        let mut number = usize::from(code);
+        let mut start = 0;
+        for (len, count) in (1..).zip(self.counts) {
+            let count = usize::from(*count);
+            if number < count {
+                return self.bytes.get(start + number * len..)?.get(..len);
+            }
+            number -= count;
+            start += count * len;
+        }
+        None
+    }
+}
+
+/// The length of each code's symbol; 0 for the escape and for codes without a symbol.
+pub(crate) struct SymbolLengths([u8; 256]);
+
+impl SymbolLengths {
+    /// Splits the codes after those that expand to exactly `len` bytes.
+    pub fn split_after<'a>(&self, codes: &'a [u8], len: usize) -> Option<(&'a [u8], &'a [u8])> {
+        let mut position = 0;
+        let mut expanded = 0;
+        while expanded < len {
+            match self.0[usize::from(*codes.get(position)?)] {
+                0 => {
+                    std::hint::cold_path();
+                    position += 1;
+                    expanded += 1;
+                }
+                symbol_len => expanded += usize::from(symbol_len),
+            }
+            position += 1;
+        }
+        if expanded == len { codes.split_at_checked(position) } else { None }
+    }
+}
+
+pub(crate) fn undefined_code() -> EncodingError {
+    EncodingError::inconsistent(WHAT, "undefined symbol code")
+}
+
 /// Symbols by their codes, which grow with the symbols' lengths.
 #[derive(Debug)]
 pub(crate) struct SymbolTable {
@@ -45,10 +115,8 @@ impl SymbolTable {
     /// Reads a table: how many symbols there are of each length, then the symbols.
     pub fn read(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
         self.lens = [0; 256];
-        let counts = cursor.bytes(MAX_SYMBOL_LEN)?;
-        if counts.iter().map(|count| usize::from(*count)).sum::<usize>() > MAX_SYMBOLS {
-            return Err(EncodingError::inconsistent(WHAT, "too many symbols"));
-        }
+        let StoredSymbols { counts, bytes } = StoredSymbols::read(cursor)?;
+        let mut cursor = Cursor::new(bytes, WHAT);
         let lens = (1..).zip(counts).flat_map(|(len, count)| std::iter::repeat_n(len, usize::from(*count)));
         for ((symbol, slot), len) in self.symbols.iter_mut().zip(&mut self.lens).zip(lens) {
             let bytes = cursor.bytes(usize::from(len))?;
@@ -96,18 +164,17 @@ impl SymbolTable {
 
     /// Expands the first code, whatever it is.
     fn expand_one(&self, codes: &[u8], room: &mut [u8; SLACK]) -> Result<(usize, usize)> {
-        let missing = EncodingError::inconsistent(WHAT, "undefined symbol code");
         match *codes {
             [ESCAPE, byte, ..] => {
                 room[0] = byte;
                 Ok((2, 1))
             }
             [code, ..] if self.lens[usize::from(code)] > 0 => {
-                let (place, _) = room.split_first_chunk_mut().ok_or(missing)?;
+                let (place, _) = room.split_first_chunk_mut().ok_or_else(undefined_code)?;
                 *place = self.symbols[usize::from(code)];
                 Ok((1, self.lens[usize::from(code)].into()))
             }
-            _ => Err(missing),
+            _ => Err(undefined_code()),
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Decoded vectors in memory, and filters on them.
 
 pub mod filter;
-pub mod flat;
 pub mod image;
 pub mod selection;
 pub mod values;

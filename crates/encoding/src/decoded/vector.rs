@@ -3,7 +3,7 @@
 use super::selection::Selection;
 use super::values::value_at;
 use crate::bytes::{align_up, reserve};
-use crate::codecs::decimal::{Decimal, MAX_RENDERED, POWERS};
+use crate::codecs::decimal::{Decimal, MAX_RENDERED};
 use crate::summaries::zone::is_set;
 use crate::types::{Physical, stride};
 use crate::{AlignedBuf, Result};
@@ -75,6 +75,16 @@ impl Default for Vector {
 }
 
 impl Vector {
+    /// A vector of one row, with a value of variable length or NULL.
+    pub fn of_value(physical: Physical, value: Option<&[u8]>) -> Result<Self> {
+        let null_count = usize::from(value.is_none());
+        let mut vector = Vector { physical, rows: 1, null_count, starts: vec![0], ..Vector::default() };
+        if let Some(value) = value {
+            vector.data.prepare(value.len())?.copy_from_slice(value);
+        }
+        Ok(vector)
+    }
+
     /// Rows, NULLs included.
     #[inline]
     pub fn len(&self) -> usize {
@@ -232,13 +242,8 @@ impl Decimals {
     /// The numeric that an integer stands for in a row.
     #[inline(always)]
     pub(crate) fn decimal(&self, integer: i64, row: usize) -> Decimal {
-        let value = integer.wrapping_mul(self.unit);
-        match self.shown.get(row) {
-            Some(&scale) if scale < self.scale => {
-                Decimal { value: value / POWERS[usize::from(self.scale - scale)] as i64, scale }
-            }
-            _ => Decimal { value, scale: self.scale },
-        }
+        let decimal = Decimal { value: integer.wrapping_mul(self.unit), scale: self.scale };
+        self.shown.get(row).map_or(decimal, |scale| decimal.with_scale_at_most(*scale))
     }
 
     /// Makes numerics of the integers of some rows. Where there are more rows than integers between the least and the greatest, each of these

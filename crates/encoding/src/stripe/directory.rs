@@ -31,11 +31,24 @@ pub enum Encoding {
     Decimal,
     /// Texts as codes for what occurs often in them (`fsst.rs`).
     Fsst,
+    /// The same with checkpoints, from which one value can be found.
+    SeekableFsst,
+    /// Plain varlenas that can be read and verified one by one (`wide.rs`).
+    Wide,
 }
 
 impl Encoding {
-    pub(crate) const ALL: [Encoding; 7] =
-        [Self::Plain, Self::Integers, Self::Alp, Self::AlpRd, Self::Dictionary, Self::Decimal, Self::Fsst];
+    pub(crate) const ALL: [Encoding; 9] = [
+        Self::Plain,
+        Self::Integers,
+        Self::Alp,
+        Self::AlpRd,
+        Self::Dictionary,
+        Self::Decimal,
+        Self::Fsst,
+        Self::SeekableFsst,
+        Self::Wide,
+    ];
 
     fn from_code(code: u8) -> Result<Self> {
         let known = Self::ALL.into_iter().find(|encoding| *encoding as u8 == code);
@@ -52,17 +65,19 @@ impl Encoding {
             Self::Dictionary => "dictionary",
             Self::Decimal => "decimal",
             Self::Fsst => "fsst",
+            Self::SeekableFsst => "seekable-fsst",
+            Self::Wide => "wide",
         }
     }
 
     /// Whether numbers are packed into as few bits as they need.
     pub(crate) fn is_packed(self) -> bool {
-        !matches!(self, Self::Plain | Self::Dictionary)
+        !matches!(self, Self::Plain | Self::Dictionary | Self::Wide)
     }
 
     /// Whether the values are used where they lie.
     pub(crate) fn is_plain(self) -> bool {
-        self == Self::Plain
+        matches!(self, Self::Plain | Self::Wide)
     }
 }
 
@@ -133,6 +148,9 @@ impl VectorEntry {
             return Some("vector with non-null values has no payload");
         }
         match self.compression {
+            Method::Lz4 | Method::Zstd if self.encoding == Encoding::Wide => {
+                Some("vector of wide values is compressed")
+            }
             Method::None if self.stored_len != self.raw_len => {
                 Some("stored and raw lengths of an uncompressed vector differ")
             }

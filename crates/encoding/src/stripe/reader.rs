@@ -3,6 +3,8 @@
 use super::directory::{ColumnDirectory, VectorEntry};
 use super::footer::Footer;
 use super::row_numbers::RowBlock;
+use crate::codecs::compress::{Method, decompress};
+use crate::codecs::decode::verify;
 use crate::decoded::vector::Vector;
 use crate::summaries::bloom;
 use crate::summaries::statistics::ColumnStatistics;
@@ -101,6 +103,23 @@ pub fn read_vector<S: ByteSource>(
     }
     source.read(entry.offset, entry.stored_len as usize, scratch)?;
     Ok(decoder.decode(column, entry, scratch.as_slice(), max_raw, recycled)?)
+}
+
+/// Reads, verifies and decompresses a vector into `payload`, for a [`ValueDecoder`](crate::ValueDecoder).
+pub fn read_payload<S: ByteSource>(
+    source: &mut S,
+    entry: &VectorEntry,
+    max_raw: usize,
+    scratch: &mut AlignedBuf,
+    payload: &mut AlignedBuf,
+) -> Result<(), S::Error> {
+    if entry.compression == Method::None {
+        source.read(entry.offset, entry.stored_len as usize, payload)?;
+        return Ok(verify(entry, payload.as_slice(), max_raw)?);
+    }
+    source.read(entry.offset, entry.stored_len as usize, scratch)?;
+    verify(entry, scratch.as_slice(), max_raw)?;
+    Ok(decompress(entry.compression, scratch.as_slice(), payload.prepare(entry.raw_len as usize)?)?)
 }
 
 /// Reads the row numbers of a vector, which takes no I/O if they are consecutive.

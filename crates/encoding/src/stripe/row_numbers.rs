@@ -132,6 +132,20 @@ impl RowBlock {
         }
     }
 
+    /// Where numbers increase, the first index from `from` on whose number is at least `number`.
+    #[inline]
+    pub fn lower_bound(&self, number: u64, from: usize) -> usize {
+        match self {
+            RowBlock::Consecutive { first, rows } => number.saturating_sub(*first).min((*rows).into()) as usize,
+            RowBlock::Listed(numbers) => match &numbers[from..] {
+                [] => from,
+                [first, ..] if *first >= number => from,
+                [_, second, ..] if *second >= number => from + 1,
+                rest => from + rest.partition_point(|other| *other < number),
+            },
+        }
+    }
+
     /// Bytes held.
     pub fn memory(&self) -> usize {
         match self {

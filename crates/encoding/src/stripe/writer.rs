@@ -148,6 +148,12 @@ impl StripeWriter {
         self
     }
 
+    /// Allows the encodings of version 0.6.0, from which single strings and wide values can be read.
+    pub fn with_seekable_encodings(mut self, is_allowed: bool) -> Self {
+        self.workspace.encoder.is_seekable = is_allowed;
+        self
+    }
+
     /// Has `pause` called every so often while vectors are encoded and when the stripe is closed.
     pub fn with_pauses(self, pause: fn()) -> Self {
         Self { pause, ..self }

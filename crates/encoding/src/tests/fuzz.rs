@@ -55,9 +55,10 @@ fn samples(seed: u64) -> Vec<Sample> {
     key[..8].copy_from_slice(&seed.to_le_bytes());
     let mut runner = TestRunner::new_with_rng(Config::default(), TestRng::from_seed(RngAlgorithm::ChaCha, &key));
     let tables = (any_table(5, 200), any_compression(), any_limits());
-    let one = |_| {
+    let one = |number| {
         let (table, compression, limits) = tables.new_tree(&mut runner).unwrap().current();
-        let (bytes, offset, len) = stripe(&write_with_filters(&table, compression, limits).unwrap());
+        let write = if number % 2 == 0 { write_with_filters } else { write_seekable };
+        let (bytes, offset, len) = stripe(&write(&table, compression, limits).unwrap());
         let footer = read_footer(&mut MemorySource(&bytes), offset, len, &mut AlignedBuf::new()).unwrap();
         Sample { table, bytes, footer, footer_offset: offset as usize }
     };
@@ -93,6 +94,12 @@ fn damage_vector(sample: &Sample, random: &mut Random, decoder: &mut Decoder, re
     }
     entry.checksum = checksum(&bytes);
     let column_type = sample.table.types[column];
+    let row = random.below(entry.rows.into());
+    if let Ok(Some(value)) = ValueDecoder::default().value(column_type.physical, &entry, &bytes, row) {
+        assert_eq!(value_at(column_type.physical, value), Some(value));
+    }
+    let alone = VectorEntry { offset: 0, ..entry };
+    let _ = read_wide_value(&mut MemorySource(&bytes), 4, &alone, row, &mut AlignedBuf::new());
     match decoder.decode(&column_type, &entry, &bytes, MAX_RAW, recycled) {
         Ok(mut vector) => {
             use_vector(&mut vector, &column_type);

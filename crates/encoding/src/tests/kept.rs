@@ -11,6 +11,8 @@ use std::path::Path;
 use super::*;
 
 const KEPT: &[u8] = include_bytes!("files/stripe-v2.bin");
+/// One stripe of [`seekable_table`], followed by the length of its footer (u32).
+const KEPT_SEEKABLE: &[u8] = include_bytes!("files/stripe-seekable.bin");
 
 /// Rows of a stripe: a full vector and a short one.
 const ROWS: usize = 1024 + 36;
@@ -111,6 +113,19 @@ fn table(stripe: usize) -> Table {
     }
 }
 
+/// Strings and wide values, for the encodings of version 0.6.0.
+fn seekable_table() -> Table {
+    let wide = |row: usize| Vec::from_iter((0..300 + row % 7).map(|byte| noise(row + byte * ROWS) as u8));
+    Table {
+        types: vec![ColumnType::varlena(4, Order::Bytes), ColumnType::varlena(8, Order::None)],
+        columns: vec![
+            (0..ROWS).map(|row| (row % 10 > 0).then(|| varlena(words(row).as_bytes(), row % 50 == 1))).collect(),
+            (0..ROWS).map(|row| (row % 40 == 3).then(|| varlena(&wide(row), true))).collect(),
+        ],
+        numbers: (0..ROWS as u64).collect(),
+    }
+}
+
 /// The next of the file's pieces.
 fn take<'a>(rest: &mut &'a [u8]) -> &'a [u8] {
     let (len, behind) = rest.split_first_chunk().unwrap();
@@ -149,6 +164,12 @@ fn kept_stripes_are_read() {
         }
     }
     assert!(rest.is_empty());
+    let (bytes, footer_len) = KEPT_SEEKABLE.split_last_chunk().unwrap();
+    let footer_len = u32::from_le_bytes(*footer_len) as usize;
+    let back = read(bytes, (bytes.len() - footer_len) as u64, footer_len, |_, _, entry| {
+        seen.borrow_mut().0.insert(entry.encoding.name());
+    });
+    assert!(back.unwrap() == seekable_table());
     let (encodings, compressions) = seen.into_inner();
     assert_eq!(encodings, Encoding::ALL.map(Encoding::name).into(), "a new encoding is to be kept, too");
     assert_eq!(compressions, ["none", "lz4", "zstd"].into());
@@ -178,4 +199,13 @@ fn write_the_kept_stripes() {
     }
     let path = Path::new(file!()).with_file_name("files").join("stripe-v2.bin");
     std::fs::write(path, file).unwrap();
+}
+
+#[test]
+#[ignore = "writes the file that is kept"]
+fn write_the_kept_seekable_stripe() {
+    let finished = write_seekable(&seekable_table(), Compression::None, Limits::default()).unwrap();
+    let (mut file, _, footer_len) = super::stripe(&finished);
+    file.extend((footer_len as u32).to_le_bytes());
+    std::fs::write(Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tests/files/stripe-seekable.bin"), file).unwrap();
 }

@@ -11,6 +11,7 @@ mod parts;
 mod properties;
 mod round_trip;
 mod runs;
+mod seekable;
 mod skewed;
 mod statistics;
 mod subcolumns;
@@ -71,6 +72,30 @@ pub fn write_with_filters(table: &Table, compression: Compression, limits: Limit
     fill(writer.with_filters(&vec![true; table.types.len()]), table)
 }
 
+/// The same, with the encodings for lookups.
+pub fn write_seekable(table: &Table, compression: Compression, limits: Limits) -> Result<Finished> {
+    let writer = StripeWriter::new(&table.types, compression, limits)?.with_seekable_encodings(true);
+    fill(writer.with_filters(&vec![true; table.types.len()]), table)
+}
+
+/// Reads the values of a vector one by one, as lookups do.
+pub fn read_singly(stripe: &[u8], column: &ColumnType, entry: &VectorEntry) -> Result<Values> {
+    let mut source = MemorySource(stripe);
+    let mut scratch = AlignedBuf::new();
+    let mut payload = AlignedBuf::new();
+    read_payload(&mut source, entry, MAX_RAW, &mut scratch, &mut payload)?;
+    let mut decoder = ValueDecoder::default();
+    let mut values = Vec::new();
+    for row in 0..usize::from(entry.rows) {
+        let value = decoder.value(column.physical, entry, payload.as_slice(), row)?;
+        if let (Encoding::Wide, Physical::Varlena { align }) = (entry.encoding, column.physical) {
+            assert_eq!(read_wide_value(&mut source, align, entry, row, &mut scratch)?, value);
+        }
+        values.push(value.map(<[u8]>::to_vec));
+    }
+    Ok(values)
+}
+
 fn fill(mut writer: StripeWriter, table: &Table) -> Result<Finished> {
     for (row, number) in table.numbers.iter().enumerate() {
         writer.push_row(*number, |column| match &table.columns[column][row] {
@@ -122,7 +147,9 @@ pub fn read(
             let compressed = |value: &[u8]| is_compressed(column_type.physical, value, 0);
             let any = (0..vector.len()).filter_map(|index| vector.get(index)).any(compressed);
             assert!(vector.has_compressed() || !any, "whoever reads bytes has to be told");
-            values.extend((0..vector.len()).map(|index| vector.get(index).map(<[u8]>::to_vec)));
+            let whole = Vec::from_iter((0..vector.len()).map(|index| vector.get(index).map(<[u8]>::to_vec)));
+            assert!(read_singly(bytes, column_type, entry)? == whole);
+            values.extend(whole);
             recycled = vector;
         }
         if let Some(found) = read_statistics(&mut source, &footer, column, &mut scratch, &mut decoder)? {
@@ -159,11 +186,6 @@ pub fn no_check(_: &Vector, _: &ColumnType, _: &VectorEntry) {}
 
 /// What holds of every decoded vector: alignment, zones, agreement of the ways to look at it.
 pub fn check_vector(vector: &Vector, column: &ColumnType, entry: &VectorEntry) {
-    let mut bytes = vec![0xaa; flat::len(vector)];
-    flat::write(vector, &mut bytes);
-    for row in 0..=vector.len() {
-        assert_eq!(flat::get(&bytes, column.physical, row), (row < vector.len()).then(|| vector.get(row)));
-    }
     assert_eq!((vector.len(), vector.null_count()), (entry.rows.into(), entry.null_count.into()));
     assert!(vector.get(vector.len()).is_none() && vector.is_null(vector.len()));
     let mut zone: Option<Zone> = None;

@@ -95,7 +95,7 @@ fn decode(symbols: &[u8], kinds: &[i64], lens: &[i64], codes: &[u8], max: usize)
     }
     payload.extend_from_slice(codes);
     let mut vector = Vector { physical: TEXT.physical, rows: kinds.len(), ..Vector::default() };
-    FsstDecoder::default().decode(&payload, 4, max, &mut IntegerScratch::default(), &mut vector)?;
+    FsstDecoder::default().decode(&payload, false, 4, max, &mut IntegerScratch::default(), &mut vector)?;
     Ok((0..vector.len()).map(|row| vector.get(row).unwrap().to_vec()).collect())
 }
 
@@ -137,7 +137,7 @@ proptest! {
     fn noise_is_no_text(bytes in vec(prop_oneof![Just(0u8), 0..9u8, any::<u8>()], 0..300), rows in 1..30usize) {
         let mut vector = Vector { physical: TEXT.physical, rows, ..Vector::default() };
         let mut decoder = FsstDecoder::default();
-        if decoder.decode(&bytes, 4, 10_000, &mut IntegerScratch::default(), &mut vector).is_ok() {
+        if decoder.decode(&bytes, false, 4, 10_000, &mut IntegerScratch::default(), &mut vector).is_ok() {
             (0..rows).for_each(|row| assert!(!vector.get(row).unwrap().is_empty()));
         }
     }

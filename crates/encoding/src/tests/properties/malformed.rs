@@ -29,6 +29,8 @@ pub fn check_damage(random: &Random, column: ColumnType, Stored { entry, bytes }
         if entry.compression != Method::None {
             (damaged.compression, damaged.raw_len) = (entry.compression, entry.raw_len);
         }
+        // It may fail or not, but must not panic.
+        let _ = ValueDecoder::default().value(column.physical, &damaged, payload, random.within(0..entry.rows.into()));
         decoder.decode(&column, &damaged, payload, MAX_RAW, Vector::default())
     };
     let lens = (0..bytes.len().min(32)).chain((0..8).map(|_| random.within(0..bytes.len())));

@@ -2,6 +2,7 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use super::super::read_singly;
 use super::*;
 use orochi_simd::Level;
 
@@ -52,7 +53,7 @@ impl Reader {
         assert!(vector.lies_within(column.order, entry.zone));
         assert_eq!(vector.decimals().is_some(), entry.encoding == Encoding::Decimal);
         check_whole(&vector, &expected);
-        check_flat(&vector, &expected);
+        assert!(read_singly(stripe, &column, entry).unwrap() == expected, "{entry:?}");
         let decoded = (0..input.len()).map(|row| vector.get(row).map(<[u8]>::to_vec)).collect();
         self.recycled = vector;
         decoded
@@ -116,20 +117,4 @@ fn check_whole(vector: &Vector, expected: &Values) {
     let is_varlena = matches!(vector.physical(), Physical::Varlena { .. });
     assert_eq!(vector.has_compressed(), is_varlena && expected.iter().flatten().any(|value| value[0] & 3 == 2));
     assert!(vector.memory() >= vector.data().len());
-}
-
-/// Single-row lookups in the shared cache.
-fn check_flat(vector: &Vector, expected: &Values) {
-    let mut bytes = vec![0xa5; flat::len(vector)];
-    flat::write(vector, &mut bytes);
-    for row in 0..=expected.len() {
-        assert_eq!(flat::get(&bytes, vector.physical(), row), expected.get(row).map(Option::as_deref), "row {row}");
-    }
-    // Cuts in the row count, in the NULL bitmap and before the first value.
-    for row in [0, expected.len() - 1].into_iter().filter(|row| expected[*row].is_some()) {
-        let values_start = bytes.len() - (vector.data().len() - vector.base());
-        for len in [0, 4, 4 + MAX_VECTOR_ROWS / 8, values_start] {
-            assert_eq!(flat::get(&bytes[..len], vector.physical(), row), None, "truncated to {len} bytes");
-        }
-    }
 }

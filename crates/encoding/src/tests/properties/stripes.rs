@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::super::{stripe, write_with_filters};
+use super::super::{stripe, write_seekable, write_with_filters};
 use super::read_paths::Reader;
 use super::*;
 
@@ -44,6 +44,13 @@ pub fn check_column(
     compression: Compression,
 ) -> Vec<Stored> {
     let (stored, mut decoded) = check_stripe(random, column, values, vector_rows, compression);
+    if matches!(column.physical, Physical::Varlena { .. }) {
+        let (seekable, _) = check_written(random, column, values, vector_rows, |table, limits| {
+            write_seekable(table, compression, limits)
+        });
+        let is_new = |stored: &&Stored| stored.entry.encoding == Encoding::SeekableFsst;
+        seekable.iter().filter(is_new).take(1).for_each(|stored| malformed::check_damage(random, column, stored));
+    }
     decoded.retain(|_| !random.one_in(10));
     if !decoded.is_empty() {
         let vector_rows = decoded.len().div_ceil(random.pick(&[1, 2, MAX_VECTORS_WITHOUT + 2]));
@@ -60,10 +67,20 @@ fn check_stripe(
     vector_rows: usize,
     compression: Compression,
 ) -> (Vec<Stored>, Values) {
+    check_written(random, column, values, vector_rows, |table, limits| write_with_filters(table, compression, limits))
+}
+
+fn check_written(
+    random: &Random,
+    column: ColumnType,
+    values: &Values,
+    vector_rows: usize,
+    write: impl Fn(&Table, Limits) -> Result<Finished>,
+) -> (Vec<Stored>, Values) {
     let table =
         Table { types: vec![column], columns: vec![values.clone()], numbers: (0..values.len() as u64).collect() };
     let limits = Limits { vector_rows, ..Limits::default() };
-    let (bytes, offset, len) = stripe(&write_with_filters(&table, compression, limits).unwrap());
+    let (bytes, offset, len) = stripe(&write(&table, limits).unwrap());
     let (mut source, mut scratch) = (MemorySource(&bytes), AlignedBuf::new());
     let footer = read_footer(&mut source, offset, len, &mut scratch).unwrap();
     let directory = read_directory(&mut source, &footer, 0, &mut scratch).unwrap();
