@@ -4,14 +4,14 @@
 //! Two callbacks are replaced in a copy of the index's access method routine. They are unguarded and own no
 //! resources, so index errors keep their fields.
 
-use super::am;
 use super::read::fetch::{ColumnarFetch, Walk};
 use super::store::key::RowNumber;
 use super::store::tid;
+use super::{am, btree};
 use crate::pg::access::heap;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::ffi::unguarded;
-use crate::pg::index;
+use crate::pg::index::{self, btree::Values};
 use crate::pg::pg_sys::{self, Datum, IndexScanDesc, IndexUniqueCheck, Oid, ScanDirection};
 use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::snapshot::{Kind, Snap};
@@ -27,26 +27,27 @@ thread_local! {
 // PRIVATE: [speed] Replaces two B-tree callbacks for [hot rows](docs/internals/storage.md#hot-rows).
 // Without it: 2.3x for 200 updates of a row.
 // Check: `_bt_check_unique`; only UPDATE passes `indexUnchanged` to `ExecInsertIndexTuples`.
-/// Replaces the functions of an open index of a columnar table, if it is one that foreign keys could refer to.
+/// Replaces the functions of an open index of a columnar table, if it is one that foreign keys could refer to. False otherwise.
 ///
 /// Not inlined, so that its callbacks have one address.
 #[inline(never)]
-pub fn adopt(index: Rel) {
+pub fn adopt(index: Rel) -> bool {
     let insert: pg_sys::aminsert_function = Some(insert_entry);
     // SAFETY: an open index has its pg_index row and a routine. Both callbacks pass their calls on to the B-tree's.
     unsafe {
         let entry = &*index.raw();
         if (*entry.rd_rel).relam != pg_sys::BTREE_AM_OID || !is_enforced(entry) {
-            return;
+            return false;
         }
         if (*entry.rd_indam).aminsert.zip(insert).is_some_and(|(own, ours)| std::ptr::fn_addr_eq(own, ours)) {
-            return;
+            return true;
         }
         index::replace_routine(index, |routine| {
             routine.amgettuple = Some(next_entry);
             routine.aminsert = insert;
         });
     }
+    true
 }
 
 /// The same for all indexes of a table that is being updated.
@@ -131,13 +132,47 @@ unsafe extern "C-unwind" fn next_entry(scan: IndexScanDesc, direction: ScanDirec
 unsafe extern "C-unwind" fn walk(scan: IndexScanDesc) -> Walk {
     // SAFETY: a running scan has its keys and keeps its snapshot.
     unsafe {
-        match Snap::new((*scan).xs_snapshot).kind() {
+        let kind = Snap::new((*scan).xs_snapshot).kind();
+        let table = Rel::new((*scan).heapRelation);
+        if kind == Kind::Dirty && btree::may_be_packed(table) {
+            btree::unique::prepare_search(table, Rel::new((*scan).indexRelation), searched_key(scan));
+        }
+        match kind {
             // ON CONFLICT stops by itself.
             Kind::Dirty if is_for_one_key(scan) => Walk::NewestFirst,
             Kind::Mvcc if is_for_one_key(scan) && sees_one_at_most(scan) => Walk::ToNewestVisible,
             _ => Walk::AsAsked,
         }
     }
+}
+
+/// The key that a constraint check searches for, which may have NULLs. `None` for any other search.
+///
+/// # Safety
+/// `scan` must be a B-tree scan whose keys are set.
+unsafe fn searched_key(scan: IndexScanDesc) -> Option<Values> {
+    // SAFETY: the index is open, and the scan has `numberOfKeys` keys.
+    let (keys, types) = unsafe {
+        let index = &*(*scan).indexRelation;
+        let count = (*index.rd_index).indnkeyatts as usize;
+        if (*scan).numberOfKeys as usize != count {
+            return None;
+        }
+        (std::slice::from_raw_parts((*scan).keyData, count), std::slice::from_raw_parts(index.rd_opcintype, count))
+    };
+    let mut values = Values::default();
+    for (column, key) in keys.iter().enumerate() {
+        let flags = key.sk_flags as u32;
+        let is_equality = u32::from(key.sk_strategy) == pg_sys::BTEqualStrategyNumber
+            && [Oid::INVALID, types[column]].contains(&key.sk_subtype)
+            && flags & (pg_sys::SK_SEARCHARRAY | pg_sys::SK_SEARCHNOTNULL | pg_sys::SK_ROW_HEADER) == 0;
+        if key.sk_attno as usize != column + 1 || !is_equality {
+            return None;
+        }
+        values.datums[column] = key.sk_argument;
+        values.nulls[column] = flags & pg_sys::SK_ISNULL != 0;
+    }
+    Some(values)
 }
 
 // PRIVATE: [layout] Takes the upper half of a scan key's flags for the B-tree's own.

@@ -8,7 +8,7 @@ use crate::columnar::{self, am, mover};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::pg_sys::Oid;
-use crate::pg::server::{self, owner_code, shmem};
+use crate::pg::server::{self, core_settings, owner_code, shmem};
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, compat, partition, spi};
 use pgrx::prelude::*;
@@ -81,11 +81,30 @@ fn compress(table: Oid, hypertable: Oid, if_not_compressed: bool, recompress: bo
         compat::rewrite(table);
         return Effect::AtCommit;
     }
-    match mover::compact_in_worker(table, recompress) {
-        Ok(true) => Effect::Immediate,
-        Ok(false) => Effect::None,
-        Err(failure) => failure.raise_as(format!("could not compress chunk \"{name}\"")),
+    let changed = mover::compact_in_worker(table)
+        .unwrap_or_else(|failure| failure.raise_as(format!("could not compress chunk \"{name}\"")));
+    // A caller with a lock timeout, such as the policy, expects an error for a busy table.
+    if recompress && !pack_indexes(table) {
+        let busy = OrochiError::OperationFailed {
+            what: format!("could not pack the indexes of chunk \"{name}\""),
+            sqlstate: PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE,
+            detail: "Other sessions kept using the chunk.".into(),
+            hint: Some("Call compress_chunk() with recompress => true again later."),
+        };
+        if !core_settings::lock_timeout().is_zero() {
+            busy.raise();
+        }
+        pgrx::warning!("{busy}, because other sessions kept using it");
     }
+    if changed { Effect::Immediate } else { Effect::None }
+}
+
+/// Packs the mostly dense indexes of a columnar chunk; false if it is in use.
+pub fn pack_indexes(table: Oid) -> bool {
+    mover::pack_in_worker(table).unwrap_or_else(|failure| {
+        let name = OpenRel::table(table, LockMode::AccessShare).rel().name();
+        failure.raise_as(format!("could not pack the indexes of chunk \"{name}\""))
+    })
 }
 
 fn decompress(table: Oid, if_compressed: bool) -> Effect {

@@ -42,6 +42,8 @@ mod sql;
 pub mod stale_plans;
 mod time_argument;
 
+pub use compress::pack_indexes;
+
 use crate::partitioning::parts::{self, Attachment};
 
 /// Registers what every process needs. Once, in `_PG_init`.

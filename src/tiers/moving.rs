@@ -74,18 +74,20 @@ fn move_table(table: Oid, tier: Tier) -> Effect {
     }
     let moved = match tier {
         Tier::Hot => {
-            call("decompress_chunk", table, "");
+            call("decompress_chunk", table);
             Transferred::default()
         }
         Tier::Warm if before.cold_stripes > 0 => offload::from_object_store(open(table).rel()).or_raise(),
         Tier::Warm => {
-            call("compress_chunk", table, "");
+            call("compress_chunk", table);
             Transferred::default()
         }
         Tier::Cold | Tier::Frozen => {
             // Flush delta rows into stripes first, and pack the indexes, which stay local. A columnar table that is not a chunk is used as it is.
             if before.tier == Tier::Hot || is_chunk(table) {
-                call("compress_chunk", table, ", recompress => true");
+                call("compress_chunk", table);
+                // A compression policy packs those of a busy chunk later.
+                crate::hypertable::pack_indexes(table);
             }
             let open = open(table);
             let group = create_group(table);
@@ -138,11 +140,8 @@ fn is_chunk(table: Oid) -> bool {
 }
 
 /// Calls an Orochi chunk function as the current user.
-fn call(function: &str, table: Oid, more_arguments: &str) {
-    spi::run_with(
-        &format!("SELECT orochi.{function}($1::pg_catalog.oid::pg_catalog.regclass{more_arguments})"),
-        &[table.into()],
-    );
+fn call(function: &str, table: Oid) {
+    spi::run_with(&format!("SELECT orochi.{function}($1::pg_catalog.oid::pg_catalog.regclass)"), &[table.into()]);
 }
 
 /// Creates and records a new object group.

@@ -136,8 +136,22 @@ def test_upserts(db, isolation):
             same(db, f"DELETE FROM {{}} WHERE k = {low + 7}")
             same(db, f"INSERT INTO {{}} AS t {ROWS.format(low, low + 9)} ON CONFLICT (k) DO {action} RETURNING *")
         same(db, f"INSERT INTO {{}} VALUES ({first - 1}), ({first - 1}) ON CONFLICT (k) DO UPDATE SET a = 0", "21000")
-        assert packed.is_packed(db, "c_t") == (first < 300)
+        assert packed.is_packed(db, "c_t")
         verify(db)
+
+
+@pytest.mark.parametrize("second", ["UNIQUE (b, k)", "UNIQUE NULLS NOT DISTINCT (a, k)", "EXCLUDE (b WITH =, k WITH =)"])
+def test_upserts_with_several_constraints(db, second):
+    """A row that conflicts in both is found by the arbiter, before the other constraint can fail."""
+    same(db, f"ALTER TABLE {{}} ADD CONSTRAINT {{}}_key {second}; REINDEX TABLE {{}}")
+    size = ok(db, "SELECT pg_relation_size('c_t_pkey')")
+    targets = ["(k)", "", "ON CONSTRAINT {}_key"]
+    for number, target in enumerate(targets):
+        same(db, f"INSERT INTO {{}} {ROWS.format(number * 20 + 1, number * 20 + 20)} ON CONFLICT {target} DO NOTHING RETURNING *")
+    same(db, f"INSERT INTO {{}} AS t {ROWS.format(2990, 3010)} ON CONFLICT (k) DO UPDATE SET s = 'new' RETURNING *")
+    same(db, "INSERT INTO {} VALUES (500, -1, -1) ON CONFLICT ON CONSTRAINT {}_key DO NOTHING", "23505")
+    assert int(ok(db, "SELECT pg_relation_size('c_t_pkey')")[0][0]) <= int(size[0][0]) + 8192 and packed.is_packed(db, "c_t")
+    verify(db)
 
 
 @pytest.mark.slow

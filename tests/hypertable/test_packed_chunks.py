@@ -1,10 +1,11 @@
 """When the indexes of chunks are packed, and how much space that saves."""
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
 
-from harness import settings
+from harness import process, settings
 from harness.cold import cold_tier
 from harness.packed import create_metrics, is_packed, total_size
 from harness.session import ok, perform, vacuum
@@ -47,6 +48,67 @@ def test_policy_packs_columnar_chunks_once(db):
         files.append(ok(db, f"SELECT pg_relation_filenode(indexrelid) FROM pg_index WHERE indrelid = '{chunk}'::regclass ORDER BY 1"))
     assert is_packed(db, "m") and files[0] == files[1]
     assert ok(db, "SET enable_seqscan = off; SELECT count(*) FROM m WHERE item IN (-3, 3)") == [("2880",)]
+
+
+@pytest.mark.slow
+def test_policy_waits_for_readers_or_fails(db, server, database):
+    chunk = create_metrics(db, "m", 3, "columnar")
+    job = ok(db, "SELECT orochi.add_compression_policy('m', interval '1 day', initial_start => now() + interval '1 day')")[0][0]
+    reader = server.connect(database)
+    ok(reader, "BEGIN; SELECT FROM m LIMIT 1")
+    assert perform(db, f"CALL orochi.run_job({job})").error[0] == "55P03"
+    assert "could not pack the indexes" in str(perform(db, f"SELECT orochi.compress_chunk('{chunk}', recompress => true)").notices)
+    ok(db, f"SELECT orochi.alter_job({job}, next_start => now())")
+    process.wait_until(lambda: "in use by other sessions" in str(ok(db, "SELECT detail FROM orochi.health() WHERE status <> 'ok'")), 60, "health() warns")
+    assert not is_packed(db, "m")
+
+    with ThreadPoolExecutor() as pool:
+        run = pool.submit(ok, db, f"CALL orochi.run_job({job})")
+        waiting = f"SELECT FROM pg_locks WHERE relation = '{chunk}'::regclass AND mode = 'AccessExclusiveLock' AND NOT granted"
+        process.wait_until(lambda: ok(reader, waiting), 30, "the policy queues", interval=0.01)
+        ok(reader, "COMMIT")
+        run.result()
+    assert is_packed(db, "m")
+    reader.close()
+
+
+@pytest.mark.slow
+def test_policy_packs_a_chunk_that_went_cold_while_in_use(installation):
+    with cold_tier(installation) as tier:
+        db = tier.session
+        chunk = create_metrics(db, "m", 3, "columnar")
+        with closing(tier.server.connect(db.info.dbname)) as reader:
+            ok(reader, "BEGIN; SELECT FROM m LIMIT 1")
+            ok(db, f"SELECT orochi.move_chunk_to_tier('{chunk}', 'cold')")
+        assert not is_packed(db, "m")
+        job = ok(db, "SELECT orochi.add_compression_policy('m', interval '1 day', initial_start => now() + interval '1 day')")[0][0]
+        ok(db, f"CALL orochi.run_job({job})")
+        assert is_packed(db, "m") and tier.sqlstate(DUPLICATE) == "23505"
+
+
+@pytest.mark.slow
+def test_cold_chunk_frees_its_space_after_an_early_vacuum(installation):
+    with cold_tier(installation) as tier:
+        db = tier.session
+        ok(db, "CREATE TABLE spans (n int NOT NULL, name text); SELECT orochi.create_hypertable('spans', 'n', 1000000)")
+        ok(db, "INSERT INTO spans SELECT i, md5('a' || i) || md5('b' || i) FROM generate_series(1, 100000) i")
+        ok(db, "SELECT orochi.move_chunk_to_tier('spans_0', 'cold')")
+        ok(db, "VACUUM spans")
+        process.wait_until(lambda: tier.value("SELECT local_bytes < cold_bytes / 10 FROM orochi.tier_status('spans')") == "t", 60, "the file shrinks")
+
+
+@pytest.mark.slow
+def test_size_with_two_unique_keys(db):
+    ok(db, """CREATE TABLE m (id bigserial, device int, at timestamptz, value float8, PRIMARY KEY (id, at), UNIQUE (device, at));
+        SELECT orochi.create_hypertable('m', 'at', interval '1 day')""")
+    ok(db, """INSERT INTO m (device, at, value) SELECT d, timestamptz '2025-01-06 UTC' + m * interval '1 min', round((d + random())::numeric, 1)
+        FROM generate_series(0, 1439) m, generate_series(1, 100) d ORDER BY m, d""")
+    chunk = ok(db, "SELECT orochi.show_chunks('m')")[0][0]
+    heap = total_size(db, chunk)
+    ok(db, f"SELECT orochi.compress_chunk('{chunk}')")
+    ok(db, "INSERT INTO m VALUES (1, 1, '2025-01-06 UTC', 0) ON CONFLICT (device, at) DO UPDATE SET value = -1")
+    print("size relative to the heap", total_size(db, chunk) / heap)
+    assert total_size(db, chunk) <= 0.08 * heap and ok(db, "SELECT id FROM m WHERE value = -1") == [("1",)]
 
 
 @pytest.mark.slow

@@ -5,6 +5,7 @@ use crate::columnar::packed::Packed;
 use crate::columnar::packed::cursor::Cursor;
 use crate::columnar::store::key::RowNumber;
 use crate::columnar::store::tid;
+use crate::columnar::unique_keys;
 use crate::pg::access::relation::TableMutex;
 use crate::pg::error::OrochiError;
 use crate::pg::index::btree::{Btree, Entry};
@@ -48,12 +49,8 @@ fn complete_scanned(table: Rel) {
     // Until an index is locked, only its catalog data is read.
     let open: Vec<_> = table.index_oids().into_iter().filter_map(OpenRel::again).collect();
     let ready = || open.iter().map(OpenRel::rel).filter(|index| index.is_ready_index());
-    // If the pre-check of ON CONFLICT misses a row, the speculative insertion finds it, but could violate another constraint.
-    let is_precheck = |index: Rel| {
-        index.is_constraint_index()
-            && known_readers::is_upsert_executor()
-            && ready().filter(|index| index.is_constraint_index()).count() == 1
-    };
+    // The pre-check of ON CONFLICT copies the entries of its key, through the callback that `adopt` installs.
+    let is_precheck = |index: Rel| known_readers::is_upsert_executor() && unique_keys::adopt(index);
     // One more reference is this function's.
     for index in ready().filter(|index| known_readers::other_references(*index) > SCAN_REFERENCES) {
         // SAFETY: searches a list of this process.

@@ -62,25 +62,14 @@ pub fn to_pack<'r>(store: &Store, index: Rel<'r>) -> Option<Btree<'r>> {
     let index = as_btree(index)?;
     let rows =
         || stripe::list(store, Snap::latest()).or_raise().iter().map(|it| u64::from(it.meta.row_count)).sum::<u64>();
-    (format_of(store.table()) == IndexFormat::Packed
-        && can_pack()
-        && rows() >= MIN_STRIPE_ROWS
-        && can_enforce(store.table(), index))
-    .then_some(index)
+    (format_of(store.table()) == IndexFormat::Packed && can_pack() && rows() >= MIN_STRIPE_ROWS && can_enforce(index))
+        .then_some(index)
 }
 
 /// Whether the index's constraint, if it has one, works without a complete B-tree.
-fn can_enforce(table: Rel, index: Btree) -> bool {
-    // REINDEX CONCURRENTLY creates a second index with the same key.
-    let is_other_constraint = |other: OpenRel| {
-        other.rel().is_constraint_index()
-            && as_btree(other.rel()).is_none_or(|other| other.key_attributes() != index.key_attributes())
-    };
-    // Unique checks read their key from the row, and evaluate no expressions. Of the other indexes only catalog data is read.
-    !index.rel().is_constraint_index()
-        || (index.is_unique()
-            && !index.key_attributes().contains(&0)
-            && !table.index_oids().into_iter().filter_map(OpenRel::again).any(is_other_constraint))
+fn can_enforce(index: Btree) -> bool {
+    // Unique checks read their key from the row, and evaluate no expressions.
+    !index.rel().is_constraint_index() || (index.is_unique() && !index.key_attributes().contains(&0))
 }
 
 /// The table's option, or else that of its hypertable.

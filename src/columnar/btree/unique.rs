@@ -31,9 +31,23 @@ pub fn prepare(table: Rel, rows: &[TableSlot]) {
 
 /// Prepares one unique index. It ignores the index predicate, because a needless copy is harmless.
 pub fn copy_conflicts(table: Rel, packed: Packed, new: TableSlot) {
+    let attributes = packed.index.key_attributes();
+    let key = Values::of(&|column: usize| new.slot().value(attributes[column] as usize - 1), attributes.len());
+    copy_conflicts_of_key(table, packed, &key);
+}
+
+/// Prepares an index for the pre-check of ON CONFLICT, which searches it before any row is stored. Without a key, the
+/// search is another one, and gets all entries.
+pub fn prepare_search(table: Rel, index: Rel, key: Option<Values>) {
+    let Some(packed) = super::packed(index).filter(|packed| !packed.is_complete()) else { return };
+    match key {
+        Some(key) => copy_conflicts_of_key(table, packed, &key),
+        None => completion::require(table, index),
+    }
+}
+
+fn copy_conflicts_of_key(table: Rel, packed: Packed, key: &Values) {
     let index = packed.index;
-    let key =
-        Values::of(&|column: usize| new.slot().value(index.key_attributes()[column] as usize - 1), index.key_count());
     if index.nulls_are_distinct() && key.nulls[..index.key_count()].contains(&true) {
         return;
     }

@@ -18,7 +18,7 @@ use pgrx::pg_guard;
 
 const COMPACTOR: BackgroundTask = BackgroundTask { kind: c"orochi chunk compactor", function: c"orochi_compact_main" };
 
-/// The task of compacting and then packing the indexes.
+/// The task of packing the indexes.
 const REPACK: i64 = -1;
 
 /// The number of workers: up to `max_parallel_maintenance_workers`, limited by idle CPUs.
@@ -33,10 +33,10 @@ fn helpers() -> usize {
 #[pg_guard]
 #[unsafe(no_mangle)]
 pub extern "C-unwind" fn orochi_compact_main(_argument: Datum) {
-    let (mut goal, mut is_compacted) = (None, false);
+    let mut goal = None;
     process::enable_yielding();
     background_task::serve(|[table, parts], turns| {
-        if is_compacted {
+        if parts == REPACK {
             repack::rebuild_indexes(Oid::from(table as u32));
             return false;
         }
@@ -45,24 +45,35 @@ pub extern "C-unwind" fn orochi_compact_main(_argument: Datum) {
         am::is_columnar(table)
             && match parts {
                 0 => compact(table, &mut goal),
-                REPACK => {
-                    is_compacted = !compact(table, &mut goal);
-                    true
-                }
                 _ => fill(table, parts as u32, || turns.take()),
             }
     });
 }
 
 /// Compacts a table into full, sorted stripes in workers, which must see it as this session does. Returns whether its stripes changed.
-pub fn compact_in_worker(table: Oid, packs_indexes: bool) -> Result<bool, Failure> {
+pub fn compact_in_worker(table: Oid) -> Result<bool, Failure> {
     // Excludes the mover. The workers are in this session's lock group, so they do not wait.
     let open = || OpenRel::table(table, LockMode::ShareUpdateExclusive);
     let before = stripe_ids(open().rel());
     fill_in_workers(open().rel())?;
-    let task = if packs_indexes && reindex::can_delegate(open().rel()) { REPACK } else { 0 };
-    COMPACTOR.run([table.to_u32().into(), task])?;
+    COMPACTOR.run([table.to_u32().into(), 0])?;
     Ok(before.is_none() || stripe_ids(open().rel()) != before)
+}
+
+/// Packs the mostly dense B-trees of a table in a worker. False if other sessions kept using the table.
+///
+/// Does nothing if this transaction has changed the table, because the worker would miss its rows.
+pub fn pack_in_worker(table: Oid) -> Result<bool, Failure> {
+    let open = OpenRel::table(table, LockMode::ShareUpdateExclusive);
+    // The locks of the probe would keep the worker from rebuilding the indexes.
+    let is_packed = || subtransaction::probe(|| repack::candidates(open.rel()).is_empty());
+    if !reindex::can_delegate(open.rel()) || is_packed()? {
+        return Ok(true);
+    }
+    match COMPACTOR.run([table.to_u32().into(), REPACK]) {
+        Err(failure) if subtransaction::is_locked(&failure) => Ok(false),
+        result => result.map(|()| true),
+    }
 }
 
 /// `None` if they cannot be read now. Releases its lock on the storage index, which would keep the compactor from rebuilding it.
