@@ -45,6 +45,8 @@ pub extern "C-unwind" fn _PG_init() {
     ann::IS_UPGRADING.get_or_init(|| || cluster::metadata::map::cluster_version().is_first());
     columnar::write::stripe_builder::CAN_SHRED
         .get_or_init(|| || cluster::metadata::map::cluster_version() >= cluster::metadata::map::Version::V3);
+    columnar::write::stripe_builder::CAN_SEEK
+        .get_or_init(|| || cluster::metadata::map::cluster_version() >= cluster::metadata::map::Version::V4);
     columnar::btree::CAN_PACK
         .get_or_init(|| || cluster::metadata::map::cluster_version() >= cluster::metadata::map::Version::V3);
     columnar::init();

@@ -9,7 +9,6 @@ use super::store::bulk_tombstone::{self, MAX_SUCCESSORS, SpanRows, Successor};
 use super::store::key::{Item, RowNumber, Span};
 use super::store::span_lock::{SpanLock, Turn};
 use super::store::{Store, metapage, tombstones};
-use super::stripe::tombstone_cache;
 use super::write::route::{self, Route};
 use super::write::write_buffer;
 use crate::columnar::store::slot::{ColumnarSlot, TableSlot};
@@ -181,7 +180,7 @@ pub fn fetch(table: Rel, row: RowNumber, slot: ColumnarSlot) -> bool {
         let Some((stripe, at)) = finder.find(&store, row).or_raise() else { return false };
         let found = || Some(Found::Stripe(stripe.clone(), at));
         // SAFETY: `found` returns no tuple.
-        unsafe { by_number::fetch_with(&store, row, slot, reader, by_number::Rows::Many, found) }
+        unsafe { by_number::fetch_with(&store, row, slot, reader, found) }
     });
     put_back(statement);
     is_fetched
@@ -272,7 +271,6 @@ impl Open {
     /// Inserts an empty bulk tombstone for `capacity` new versions.
     fn insert(store: &Store, row: RowNumber, cid: Cid, capacity: usize) -> Self {
         let at = store.insert(Item::BulkTombstone(row).key(), &bulk_tombstone::empty(capacity), cid);
-        tombstone_cache::count(store.relation().file(), row);
         counters::add(Counter::BulkTombstones, 1);
         Self { at, successors: 0, capacity }
     }

@@ -37,7 +37,6 @@ pub use options::{Sharing, inherit as inherit_options, share as share_options};
 pub use store::slot::ops_requests;
 
 use crate::pg::server::shmem;
-use stripe::tombstone_cache;
 use write::pressure;
 
 /// Registers what the access method needs in every backend, and the mover.
@@ -48,7 +47,6 @@ pub fn init() {
     options::register();
     store::damage::CORRUPTED.register();
     shmem::register(&pressure::AREA);
-    shmem::register(&tombstone_cache::AREA);
     shmem::register(&store::metapage::CHANGES);
     shmem::register(&store::span_lock::AREA);
     shmem::register(&store::span_lock::SPANS);

@@ -5,7 +5,6 @@ use super::store::bulk_tombstone::{self, Successor};
 use super::store::key::{Item, KeyRange, RowNumber, ranges};
 use super::store::span_lock::SpanLock;
 use super::store::{Probe, Store, Stored, row, tombstones};
-use super::stripe::tombstone_cache;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::access::tid::Tid;
 use crate::pg::transaction::ids::{Cid, Xid};
@@ -195,7 +194,6 @@ pub fn delete_if_free(store: &Store, row: RowNumber, cid: Cid) -> bool {
 pub fn insert_tombstone(store: &Store, row: RowNumber, cid: Cid) {
     snapshot_stripes::note_tombstone(cid);
     store.insert(Item::Tombstone(row).key(), &[], cid);
-    tombstone_cache::count(store.relation().file(), row);
 }
 
 /// Runs `work` under the span lock if the row is still [`Resolved::Free`]. It cannot have left its stripe, because a

@@ -32,6 +32,8 @@ static COMPRESSION: GucSetting<Compression> = GucSetting::<Compression>::new(Com
 static COMPRESSION_LEVEL: GucSetting<i32> = GucSetting::<i32>::new(3);
 /// Fits a few thousand stripe directories and the decoded vectors of an OLTP working set.
 static CACHE_SIZE_MB: GucSetting<i32> = GucSetting::<i32>::new(64);
+/// Outlasts the pauses between the queries of one report.
+static CACHE_IDLE_TIMEOUT_MS: GucSetting<i32> = GucSetting::<i32>::new(5_000);
 /// Scales with `shared_buffers`, as a proxy for available memory.
 static SHARED_CACHE_MB: GucSetting<i32> = GucSetting::<i32>::new(-1);
 static MOVER_ENABLED: GucSetting<bool> = GucSetting::<bool>::new(true);
@@ -125,12 +127,23 @@ pub fn init() {
         GucContext::Userset,
         GucFlags::UNIT_MB,
     );
+    int(
+        text(
+            c"orochi.cache_idle_timeout_ms",
+            c"Time without use after which a session frees the decoded data in its columnar cache.",
+            c"0 keeps it until the session ends.",
+        ),
+        &CACHE_IDLE_TIMEOUT_MS,
+        0..=i32::MAX,
+        GucContext::Userset,
+        GucFlags::UNIT_MS,
+    );
     // Defining a PGC_POSTMASTER setting after startup is a FATAL error.
     if crate::pg::server::preloading() {
         int(
             text(
                 c"orochi.shared_cache_mb",
-                c"Size of the shared cache of decoded vectors for point lookups.",
+                c"Size of the shared cache of decompressed vectors for lookups and repeated scans.",
                 c"-1 uses 1/8 of shared_buffers. 0 disables it.",
             ),
             &SHARED_CACHE_MB,
@@ -252,6 +265,11 @@ pub fn compression_level() -> i32 {
 /// `orochi.cache_size_mb`, in bytes.
 pub fn cache_size_bytes() -> usize {
     mebibytes(&CACHE_SIZE_MB)
+}
+
+/// `orochi.cache_idle_timeout_ms`; zero disables it.
+pub fn cache_idle_timeout() -> Duration {
+    milliseconds(&CACHE_IDLE_TIMEOUT_MS)
 }
 
 /// `orochi.shared_cache_mb`, in bytes.

@@ -4,7 +4,7 @@ use super::btree::known_readers;
 use super::read::{last_found, superseded};
 use super::store::activity;
 use super::write::{pressure, route, write_buffer};
-use super::{bulk, foreign_writes, reindex, rewrites};
+use super::{bulk, foreign_writes, reindex, rewrites, stripe};
 use crate::pg::memory::exhaustion;
 use crate::pg::transaction::callbacks::{self, Event, SubEvent};
 use crate::pg::transaction::ids::SubXid;
@@ -32,6 +32,9 @@ extern "C-unwind" fn at_transaction_event(event: Event) {
         end_transaction(event);
     }
     foreign_writes::at_transaction_event(event);
+    if event.is_end() {
+        stripe::idle::at_transaction_end();
+    }
 }
 
 #[pgrx::pg_guard]

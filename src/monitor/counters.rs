@@ -39,8 +39,8 @@ counters! {
     StripesSkipped => "stripes_skipped_total", "Stripes pruned by zone maps.";
     VectorsScanned => "vectors_scanned_total", "Vectors of up to 1,024 rows decoded by scans.";
     VectorsSkipped => "vectors_skipped_total", "Vectors pruned by zone maps.";
-    SharedCacheHits => "shared_cache_hits_total", "Single-row lookups served by the shared cache.";
-    SharedCacheMisses => "shared_cache_misses_total", "Single-row lookups that missed the shared cache.";
+    SharedCacheHits => "shared_cache_hits_total", "Lookups of a compressed value served by the shared cache.";
+    SharedCacheMisses => "shared_cache_misses_total", "Lookups of a compressed value that missed the shared cache.";
     AnchorsCreated => "anchors_created_total", "Lock tuples created when a stripe row is first locked or updated.";
     MoverRuns => "mover_runs_total", "Compaction steps, including those of columnar_compact.";
     MoverErrors => "mover_errors_total", "Background compaction steps that failed.";

@@ -50,7 +50,7 @@ fn compare(store: &Store, survey: &Survey, snapshot: Snap) -> Vec<String> {
 /// Counts the entries of visible tuples, and lists those that lead to none.
 fn follow_entries(store: &Store, survey: &Survey, snapshot: Snap) -> (u64, BTreeSet<(u32, u16)>) {
     let (mut reached, mut dangling) = (0, BTreeSet::new());
-    let (mut leaves, mut tids, mut more) = (store.leaves(ALL_BUT_BLOBS), Vec::new(), true);
+    let (mut leaves, mut tids, mut more) = (store.leaves(ALL_BUT_BLOBS), Vec::<Tid>::new(), true);
     while more {
         more = leaves.next(&mut tids).or_raise();
         for tid in tids.drain(..).filter(|tid| !survey.unreadable_pages.contains(&tid.block())) {

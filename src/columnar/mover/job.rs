@@ -1,5 +1,6 @@
 //! The mover as a job of the maintenance worker.
 
+use super::cleanup::{Cleanup, Next};
 use super::{Effort, next_check, step};
 use crate::columnar::write::pressure;
 use crate::columnar::{am, settings};
@@ -9,7 +10,7 @@ use crate::pg::{LockMode, OpenRel, server, spi};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use crate::workers::needs;
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 /// Longest time between two signs of progress.
@@ -32,11 +33,13 @@ struct Backoff {
 
 thread_local! {
     static BACKOFFS: RefCell<HashMap<Oid, Backoff>> = RefCell::new(HashMap::new());
+    static CLEANUPS: RefCell<HashMap<Oid, Cleanup>> = RefCell::default();
     /// The most recently processed table.
     static LAST: Cell<Oid> = const { Cell::new(Oid::INVALID) };
 }
 
 /// The result of a step.
+#[derive(Clone, Copy)]
 enum Outcome {
     /// There may be more to do.
     More,
@@ -71,13 +74,18 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     let seen = tables.partition_point(|table| table.oid.to_u32() <= LAST.get().to_u32());
     tables.rotate_left(seen);
     pressure::keep_only(&tables.iter().map(|table| table.oid).collect::<Vec<_>>());
-    BACKOFFS
-        .with_borrow_mut(|is_backing_off| is_backing_off.retain(|oid, _| tables.iter().any(|table| table.oid == *oid)));
+    let existing: HashSet<Oid> = tables.iter().map(|table| table.oid).collect();
+    BACKOFFS.with_borrow_mut(|backoffs| backoffs.retain(|oid, _| existing.contains(oid)));
+    CLEANUPS.with_borrow_mut(|cleanups| cleanups.retain(|oid, _| existing.contains(oid)));
     for table in &tables {
         if is_backing_off(table) {
             continue;
         }
-        let (steps, rest) = move_rows(context, table);
+        let known = CLEANUPS.with_borrow(|cleanups| cleanups.get(&table.oid).copied());
+        let mut cleanup = known.unwrap_or_else(|| Cleanup::new(table.writes));
+        cleanup.note_writes(table.writes);
+        let (steps, rest) = move_rows(context, table, &mut cleanup);
+        CLEANUPS.with_borrow_mut(|cleanups| cleanups.insert(table.oid, cleanup));
         report.work_done += steps as u64;
         report.more |= steps == STEPS;
         BACKOFFS.with_borrow_mut(|is_backing_off| match rest {
@@ -104,7 +112,7 @@ fn is_backing_off(table: &Table) -> bool {
 }
 
 /// Works on one table. Returns the number of steps, and the backoff if one is needed.
-fn move_rows(context: &JobContext, table: &Table) -> (usize, Option<Backoff>) {
+fn move_rows(context: &JobContext, table: &Table, cleanup: &mut Cleanup) -> (usize, Option<Backoff>) {
     let rest = |changes: Option<i64>, until: Option<Instant>| {
         let latest = Instant::now() + RECHECK_INTERVAL;
         let has_more = until.is_some() || changes.is_none();
@@ -115,7 +123,17 @@ fn move_rows(context: &JobContext, table: &Table) -> (usize, Option<Backoff>) {
         if context.should_stop() {
             return (steps, None);
         }
-        match context.attempt(&what, || one_step(table.oid)) {
+        let mut outcome = context.attempt(&what, || one_step(table.oid, cleanup.effort()));
+        // A table whose rows arrive faster than they are moved needs VACUUM too.
+        let is_last = steps + 1 == STEPS && cleanup.effort() == Effort::Economic;
+        outcome = match outcome {
+            Some(Outcome::Done(until)) => context.attempt(&what, || clean_up(table.oid, cleanup, until)),
+            Some(Outcome::More) if is_last => {
+                context.attempt(&what, || clean_up(table.oid, cleanup, None)).and(outcome)
+            }
+            other => other,
+        };
+        match outcome {
             Some(Outcome::More) => context.progress(),
             Some(Outcome::Busy) => return (steps, None),
             Some(Outcome::Done(until)) => return (steps, rest(Some(table.changes), until)),
@@ -130,7 +148,9 @@ fn move_rows(context: &JobContext, table: &Table) -> (usize, Option<Backoff>) {
 
 struct Table {
     oid: Oid,
-    /// The cumulative count of changed rows and VACUUM runs. VACUUM may leave empty pages and a bloated index.
+    /// The cumulative count of written rows.
+    writes: i64,
+    /// The same with deleted storage tuples and VACUUM runs. VACUUM may leave empty pages and a bloated index.
     changes: i64,
     name: String,
 }
@@ -138,22 +158,38 @@ struct Table {
 /// The columnar tables of the database.
 fn tables() -> Vec<Table> {
     let query = "SELECT c.oid, pg_stat_get_tuples_inserted(c.oid) + pg_stat_get_tuples_updated(c.oid) \
-                 + pg_stat_get_tuples_deleted(c.oid) + pg_stat_get_vacuum_count(c.reltoastrelid) \
-                 + pg_stat_get_autovacuum_count(c.reltoastrelid), c.relname::text \
+                 + pg_stat_get_tuples_deleted(c.oid), pg_stat_get_tuples_deleted(c.reltoastrelid) \
+                 + pg_stat_get_vacuum_count(c.reltoastrelid) + pg_stat_get_autovacuum_count(c.reltoastrelid), c.relname::text \
                  FROM pg_catalog.pg_class c JOIN pg_catalog.pg_am a ON a.oid = c.relam \
                  WHERE a.amname = 'columnar' AND c.relkind IN ('r', 'm') AND c.relpersistence <> 't'";
-    spi::rows(query, &[], |row| Some(Table { oid: row.value(1), changes: row.value(2), name: row.value(3) }))
+    spi::rows(query, &[], |row| {
+        let writes: i64 = row.value(2);
+        Some(Table { oid: row.value(1), writes, changes: writes + row.value::<i64>(3), name: row.value(4) })
+    })
 }
 
 /// One step on a table, unless its lock is unavailable.
-fn one_step(oid: Oid) -> Outcome {
+fn one_step(oid: Oid, effort: Effort) -> Outcome {
     // A commit lost in a crash only returns its rows to the row store, so it can be asynchronous. That is not true of other jobs.
     server::set_for_transaction(c"synchronous_commit", c"off");
     // The lock is only tried, so the mover never queues.
     let Some(table) = OpenRel::try_table(oid, LockMode::ShareUpdateExclusive) else { return Outcome::Busy };
-    if am::is_columnar(table.rel()) && step(table.rel(), Effort::Economic, None) {
+    if am::is_columnar(table.rel()) && step(table.rel(), effort, None) {
         Outcome::More
     } else {
         Outcome::Done(next_check(table.rel()))
+    }
+}
+
+/// Vacuums behind the steps if that is due. `until` is when the steps must resume.
+fn clean_up(oid: Oid, cleanup: &mut Cleanup, until: Option<Instant>) -> Outcome {
+    let Some(table) = OpenRel::try_table(oid, LockMode::ShareUpdateExclusive) else { return Outcome::Busy };
+    if !am::is_columnar(table.rel()) {
+        return Outcome::Done(until);
+    }
+    match cleanup.run(table.rel()) {
+        Next::Now => Outcome::More,
+        Next::At(time) => Outcome::Done(Some(until.map_or(time, |until| until.min(time)))),
+        Next::AfterChange => Outcome::Done(until),
     }
 }

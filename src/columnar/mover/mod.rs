@@ -4,6 +4,7 @@
 //! `ShareUpdateExclusiveLock`, which keeps other movers, VACUUM and concurrent index builds away.
 
 mod batch;
+mod cleanup;
 mod compactor;
 mod drain;
 mod fill;
@@ -44,7 +45,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 use throttle::Throttle;
 
-pub use compactor::compact_in_worker;
+pub use compactor::{compact_in_worker, pack_in_worker};
 pub use job::register;
 
 /// How thorough a step is.

@@ -59,6 +59,11 @@ pub fn pack(store: &Store, packing: &mut Option<Packing>, effort: Effort) -> Res
     Ok(packing.is_some())
 }
 
+/// Whether the file is so much larger than its stripes that the background job packs it.
+pub fn is_bloated(store: &Store) -> Result<bool, OrochiError> {
+    Ok(begin(store, &LatestMvcc::take(), Effort::Economic)?.is_some())
+}
+
 /// Starts packing if the file is much larger than its stripes.
 fn begin(store: &Store, snapshot: &LatestMvcc, effort: Effort) -> Result<Option<Packing>, OrochiError> {
     let blocks = store.relation().physical_blocks();

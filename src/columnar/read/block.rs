@@ -3,11 +3,14 @@
 use super::cold_sample::ColdSample;
 use super::occupied::OccupiedBlocks;
 use super::reader::RowReader;
+use super::snapshot_stripes::{SnapshotStripes, StripeRows};
+use super::{by_number, lookup};
 use crate::columnar::store::key::{MAX_BLOCKS, ROWS_PER_BLOCK, RowNumber, block_start, ranges};
 use crate::columnar::store::slot::ColumnarSlot;
-use crate::columnar::store::tombstones::TombstoneSet;
+use crate::columnar::store::tombstones::{self, TombstoneSet};
 use crate::columnar::store::{Store, row};
 use crate::columnar::stripe::{self, OpenStripe};
+use crate::columnar::write::write_buffer;
 use crate::pg::access::tid::Tid;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::{Kind, Snap};
@@ -19,9 +22,14 @@ use std::rc::Rc;
 /// After every this many empty blocks, a scan considers listing the occupied ones.
 const EMPTY_BLOCKS: u32 = 1024;
 
+/// Looking up more rows one by one costs more than listing their block.
+const MAX_LOOKUPS: usize = 8;
+
 enum RowLocation {
     Row(Tid),
     Stripe(usize, Position),
+    /// The row is looked up when it is fetched, and may not be visible.
+    Unknown,
 }
 
 /// Rows of a block that a snapshot sees, by ascending number.
@@ -29,6 +37,9 @@ enum RowLocation {
 pub struct BlockRows {
     rows: Vec<(RowNumber, RowLocation)>,
     readers: Vec<RowReader>,
+    stripes: SnapshotStripes,
+    /// The reader of the previous row that was looked up.
+    last: Option<RowReader>,
     empty_blocks: u32,
     occupied: Option<OccupiedBlocks>,
 }
@@ -65,6 +76,25 @@ impl BlockRows {
         Ok(())
     }
 
+    /// The same for some offsets, in ascending order.
+    pub fn load_offsets(
+        &mut self,
+        store: &Store,
+        block: u32,
+        offsets: &[u16],
+        snapshot: Snap,
+    ) -> Result<(), OrochiError> {
+        if offsets.len() > MAX_LOOKUPS {
+            self.load(store, block, snapshot)?;
+            self.rows.retain(|(row, _)| offsets.binary_search(&row.offset()).is_ok());
+            return Ok(());
+        }
+        self.rows.clear();
+        let rows = offsets.iter().filter_map(|offset| RowNumber::from_block_offset(block, *offset));
+        self.rows.extend(rows.map(|row| (row, RowLocation::Unknown)));
+        Ok(())
+    }
+
     /// Loads the next of some blocks that may have rows; false at their end.
     pub fn load_next(&mut self, store: &Store, blocks: &mut Range<u32>, snapshot: Snap) -> Result<bool, OrochiError> {
         blocks.start = self.skip_empty(blocks.start);
@@ -78,25 +108,17 @@ impl BlockRows {
         }
         let rows = row::list(store, ranges::blocks(block, block), snapshot);
         self.rows.extend(rows.into_iter().map(|(row, at)| (row, RowLocation::Row(at))));
-        let metadata = snapshot.for_metadata();
-        let (first, last) = (block_start(block), RowNumber(block_start(block + 1).0 - 1));
-        let mut found = Vec::new();
-        for range in ranges::stripes_covering(block) {
-            let mut items = store.scan(range, metadata);
-            while let Some(stored) = items.next_visible() {
-                let meta = stripe::parse_meta(store, &stored)?;
-                let xmin = stored.pinned.view().raw_xmin();
-                if !meta.open && meta.last_row >= first.0 {
-                    found.push(stripe::StripeDescriptor { meta, xmin, tid: stored.pinned.tid() });
-                }
-            }
+        let first = block_start(block);
+        let last = RowNumber(block_start(block + 1).0 - 1);
+        let stripes = match self.stripes.overlapping(store, first, last, snapshot)? {
+            Some(listed) => listed,
+            None => search_stripes(store, first, last, snapshot.for_metadata())?,
+        };
+        let sources = stripes.len() + usize::from(!self.rows.is_empty());
+        for (stripe, dead) in stripes {
+            self.add_stripe(store, stripe, block, &dead)?;
         }
-        if !found.is_empty() {
-            let dead = TombstoneSet::load(store, first, last, metadata);
-            for described in found {
-                let stripe = stripe::open_described(store, described)?;
-                self.add_stripe(store, stripe, block, &dead)?;
-            }
+        if sources > 1 {
             self.rows.sort_by_key(|(row, _)| *row);
             // A non-MVCC snapshot may see a row twice while it is being moved.
             self.rows.dedup_by_key(|(row, _)| *row);
@@ -113,8 +135,9 @@ impl BlockRows {
     ) -> Result<(), OrochiError> {
         let (start, end) = (block_start(block).0, block_start(block).0 + ROWS_PER_BLOCK);
         let reader = self.reader_of(&stripe);
+        let dead = dead.around(start..=end - 1);
         for (row, at) in stripe.rows_between(store, start, end)? {
-            if !dead.contains(row) && !stripe.is_deleted(store, at)? {
+            if !tombstones::has(dead, row.0) && !stripe.is_deleted(store, at)? {
                 self.rows.push((row, RowLocation::Stripe(reader, at)));
             }
         }
@@ -136,16 +159,11 @@ impl BlockRows {
         self.readers.len() - 1
     }
 
-    /// Keeps only the rows at the given offsets.
-    pub fn retain(&mut self, offsets: &[u16]) {
-        self.rows.retain(|(row, _)| offsets.contains(&row.offset()));
-    }
-
     /// Keeps only the rows of a sample, and returns the number of the others.
     pub fn retain_sample(&mut self, sample: &ColdSample) -> usize {
         let before = self.rows.len();
         self.rows.retain(|(row, place)| match place {
-            RowLocation::Row(_) => sample.includes(*row, None),
+            RowLocation::Row(_) | RowLocation::Unknown => sample.includes(*row, None),
             RowLocation::Stripe(reader, at) => sample.includes(*row, Some((self.readers[*reader].stripe(), at.vector))),
         });
         before - self.rows.len()
@@ -191,8 +209,39 @@ impl BlockRows {
                 slot.set_row(*row);
                 slot.set_system(reader.system());
             }
+            RowLocation::Unknown if write_buffer::hides(store.table(), *row, snapshot) => return Ok(false),
+            RowLocation::Unknown => {
+                let find = || lookup::find_among(store, *row, snapshot, &mut self.stripes);
+                // SAFETY: `find_among` allocates its tuple when it is called.
+                return Ok(unsafe { by_number::fetch_with(store, *row, slot, &mut self.last, find) });
+            }
         }
         slot.set_table(store.table().oid());
         Ok(true)
     }
+}
+
+/// Searches the storage index for the stripes that overlap the rows of one block.
+fn search_stripes(
+    store: &Store,
+    first: RowNumber,
+    last: RowNumber,
+    snapshot: Snap,
+) -> Result<Vec<StripeRows>, OrochiError> {
+    let mut found = Vec::new();
+    for range in ranges::stripes_covering(first.block()) {
+        let mut items = store.scan(range, snapshot);
+        while let Some(stored) = items.next_visible() {
+            let meta = stripe::parse_meta(store, &stored)?;
+            let xmin = stored.pinned.view().raw_xmin();
+            if !meta.open && meta.last_row >= first.0 {
+                found.push(stripe::StripeDescriptor { meta, xmin, tid: stored.pinned.tid() });
+            }
+        }
+    }
+    if found.is_empty() {
+        return Ok(Vec::new());
+    }
+    let dead = Rc::new(TombstoneSet::load(store, first, last, snapshot));
+    found.into_iter().map(|described| Ok((stripe::open_described(store, described)?, dead.clone()))).collect()
 }

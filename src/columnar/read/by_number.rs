@@ -20,14 +20,7 @@ pub fn fetch(store: &Store, row: RowNumber, snapshot: Snap, slot: ColumnarSlot) 
     let known = (snapshot.kind() == Kind::Any).then(|| last_found::get(store.table(), row)).flatten();
     let find = || known.or_else(|| lookup::find(store, row, snapshot));
     // SAFETY: the cache holds no tuples, and `lookup::find` allocates one when it is called.
-    unsafe { fetch_with(store, row, slot, &mut None, Rows::Few, find) }
-}
-
-/// How many consecutive fetches are expected.
-#[derive(Clone, Copy)]
-pub enum Rows {
-    Few,
-    Many,
+    unsafe { fetch_with(store, row, slot, &mut None, find) }
 }
 
 /// Like [`fetch`], with a custom lookup and the reader of the previous row of this table.
@@ -39,7 +32,6 @@ pub unsafe fn fetch_with(
     row: RowNumber,
     slot: ColumnarSlot,
     last: &mut Option<RowReader>,
-    rows: Rows,
     find: impl FnOnce() -> Option<Found>,
 ) -> bool {
     match slot.slot().context().run(find) {
@@ -48,10 +40,7 @@ pub unsafe fn fetch_with(
         Some(Found::Stripe(stripe, at)) => {
             let row_reader = reader_of(&stripe, last);
             row_reader.want(slot.wanted());
-            match rows {
-                Rows::Few => row_reader.fill_single(store, at, slot).or_raise(),
-                Rows::Many => row_reader.fill(store, at, slot).or_raise(),
-            }
+            row_reader.fill_single(store, at, slot).or_raise();
             slot.set_row(row);
             slot.materialize();
             slot.set_system(row_reader.system());
@@ -83,16 +72,17 @@ pub fn key_intact(store: &Store, old: RowNumber, new: TableSlot) -> bool {
     if keys.is_empty() {
         return true;
     }
-    if let Some(Found::Stripe(stripe, at)) = last_found::get(store.table(), old) {
+    if let Some(Found::Stripe(stripe, at)) = last_found::get(store.table(), old)
+        && stripe.meta.cold.is_none()
+        && keys.iter().all(|column| *column < usize::from(stripe.meta.column_count))
+    {
+        let attributes = store.table().descriptor().attributes();
         let mut reader = RowReader::new(stripe);
-        let is_same = |all: bool, column: &usize| {
-            let before = reader.shared_value(at, *column, store.table().descriptor().attributes().get(*column)?)?;
-            // SAFETY: `before` is a value of this column, and its reader is still alive.
-            Some(all && unsafe { has_value(store.table(), new, *column, before) })
-        };
-        if let Some(is_intact) = keys.iter().try_fold(true, is_same) {
-            return is_intact;
-        }
+        return keys.iter().all(|column| {
+            let before = reader.read_single(store, at, *column, &attributes[*column]).or_raise();
+            // SAFETY: `before` is a value of this column, and its reader has read no other since.
+            unsafe { has_value(store.table(), new, *column, before) }
+        });
     }
     // SAFETY: the slot is read only after a fetch from this table, which materializes the row.
     let before = unsafe { OwnedColumnarSlot::new(store) };

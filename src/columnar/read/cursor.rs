@@ -3,6 +3,7 @@
 mod gap;
 mod order;
 mod parts;
+mod row_store;
 mod slices;
 
 use super::reader::{JsonField, RowReader};
@@ -21,6 +22,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::executor::Slot;
 use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::snapshot::{DirtySnapshot, Kind, Snap};
+use crate::pg::transaction::state;
 use orochi_encoding::{Position, RowBlock, Selection};
 use std::rc::Rc;
 
@@ -375,9 +377,13 @@ impl<F: Filter> Cursor<F> {
             Unit::Stripe(index) => {
                 self.open_stripe(store, index, forward)?.map(|cursor| Open::Stripe(Box::new(cursor)))
             }
+            Unit::Rows(first, last) if self.gap.has(store, self.snapshot, first, last) => None,
             Unit::Rows(first, last) => {
-                let empty = self.gap.has(store, self.snapshot, first, last);
-                (!empty).then(|| Open::Rows(RowsCursor::new(first, last)))
+                let range = ranges::rows(first, last);
+                // A serializable transaction must also visit the rows that it does not see.
+                let may_skip = self.snapshot.is_plain() && !state::is_serializable();
+                let tids = may_skip.then(|| row_store::unmoved_rows(store, range, &self.plan.stripes)).transpose()?;
+                Some(Open::Rows(RowsCursor { range, tids, rows: None, index: 0 }))
             }
         };
         Ok(true)
@@ -449,7 +455,7 @@ impl StripeCursor {
         filter: &mut impl Filter,
         forward: bool,
     ) -> Result<Self, OrochiError> {
-        let dead = tombstone_cache::of_stripe(store, &stripe.meta, snapshot.for_metadata());
+        let dead = tombstone_cache::of_stripe(store, &stripe, snapshot.for_metadata())?;
         let range = slice.of(stripe.footer().vector_count());
         let count = range.len();
         let mut vectors = Vec::from_iter(range.map(|vector| vector as u32));
@@ -549,8 +555,13 @@ impl StripeCursor {
         if let RowBlock::Consecutive { first, .. } = *numbers {
             self.selected = self.selected.and_not(&tombstones::selection(dead, first));
         } else if stripe.footer().is_increasing() {
-            let rows = dead.iter().copied().flat_map(rows_of_word);
-            rows.filter_map(|row| numbers.find(row.0)).for_each(|index| self.selected.remove(index.into()));
+            let mut index = 0;
+            for row in dead.iter().copied().flat_map(rows_of_word) {
+                index = numbers.lower_bound(row.0, index);
+                if numbers.get(index) == Some(row.0) {
+                    self.selected.remove(index);
+                }
+            }
         } else {
             let is_dead = |index: usize| numbers.get(index).is_some_and(|row| tombstones::has(dead, row));
             (0..self.len).filter(|index| is_dead(*index)).for_each(|index| self.selected.remove(index));
@@ -575,21 +586,19 @@ impl StripeCursor {
 /// Reads a range of the row store: all TIDs at the first row, then the rows one by one.
 struct RowsCursor {
     range: KeyRange,
+    /// The tuples to visit, if not all of the range.
+    tids: Option<Vec<Tid>>,
     rows: Option<Vec<(RowNumber, Tid)>>,
     index: i64,
 }
 
 impl RowsCursor {
-    fn new(first: RowNumber, last: RowNumber) -> Self {
-        Self { range: ranges::rows(first, last), rows: None, index: 0 }
-    }
-
     /// Advances, and returns the row's number and storage TID.
     fn step(&mut self, store: &Store, snapshot: Snap, forward: bool) -> Option<(RowNumber, Tid)> {
         let rows = match &self.rows {
             Some(rows) => rows,
             None => {
-                let rows = row::list(store, self.range, snapshot);
+                let rows = row::list_among(store, self.range, self.tids.take().as_deref(), snapshot);
                 self.index = if forward { -1 } else { rows.len() as i64 };
                 self.rows.insert(rows)
             }

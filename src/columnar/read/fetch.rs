@@ -1,6 +1,5 @@
 //! Fetching rows for index scans.
 
-use super::by_number::Rows;
 use super::reader::RowReader;
 use super::snapshot_stripes::SnapshotStripes;
 use super::{by_number, cursor, last_found, lookup, superseded};
@@ -15,9 +14,6 @@ use crate::pg::transaction::snapshot::{Kind, Snap};
 use crate::pg::transaction::state;
 use crate::pg::{Rel, pg_sys, server};
 use std::rc::Rc;
-
-/// A scan that fetches more rows bypasses the shared cache, so that it does not evict other sessions' entries.
-const MAX_SHARED_CACHE_ROWS: usize = 32;
 
 /// An index fetch. It extends PostgreSQL's structure.
 #[repr(C)]
@@ -60,7 +56,7 @@ struct FetchState {
     dead: DeadCheckBackoff,
     /// The reader of the previous row.
     last: Option<RowReader>,
-    fetched: usize,
+    has_fetched: bool,
 }
 
 /// Exponential backoff for the dead-to-all check, which costs as much as a lookup and usually fails while an old snapshot exists.
@@ -118,7 +114,7 @@ impl ColumnarFetch {
     }
 
     #[inline]
-    pub fn table(&self) -> Rel<'static> {
+    pub fn table(&self) -> Rel<'_> {
         // SAFETY: `from_raw` requires an open table.
         unsafe { Rel::new(self.base.rel) }
     }
@@ -153,7 +149,8 @@ impl ColumnarFetch {
     /// False if the snapshot does not see the row.
     pub fn fetch(&mut self, row_tid: Tid, snapshot: Snap, slot: ColumnarSlot) -> bool {
         let Some(row) = tid::from_tid(row_tid) else { return false };
-        let table = self.table();
+        // SAFETY: the table stays open until the fetch ends, and its state with it.
+        let table = unsafe { self.table().for_scan() };
         self.was_hidden = superseded::is_past(table, row, snapshot) || write_buffer::hides(table, row, snapshot);
         if self.was_hidden {
             return false;
@@ -167,7 +164,7 @@ impl ColumnarFetch {
             state.store = Store::open(table).map(Rc::new);
         }
         let Some(store) = &state.store else { return false };
-        if state.fetched == 0 {
+        if !std::mem::replace(&mut state.has_fetched, true) {
             cursor::check_rewrite(store, snapshot);
             // Only the planner's get_actual_variable_range() uses this snapshot. It takes the value from the index, and needs no column.
             if snapshot.kind() == Kind::NonVacuumable {
@@ -175,8 +172,6 @@ impl ColumnarFetch {
             }
         }
         heap::note_serializable_row_read(table, row_tid, snapshot);
-        state.fetched += 1;
-        let rows = if state.fetched <= MAX_SHARED_CACHE_ROWS { Rows::Few } else { Rows::Many };
         let find = || {
             let found = lookup::find_among(store, row, snapshot, &mut state.stripes)?;
             if snapshot.is_plain() {
@@ -185,7 +180,7 @@ impl ColumnarFetch {
             Some(found)
         };
         // SAFETY: `find_among` allocates its tuple when it is called.
-        unsafe { by_number::fetch_with(store, row, slot, &mut state.last, rows, find) }
+        unsafe { by_number::fetch_with(store, row, slot, &mut state.last, find) }
     }
 
     /// Whether no snapshot can see the row that was just fetched. The index then marks its entry as dead.

@@ -18,6 +18,7 @@ use access::{Access, spare};
 use current_vectors::CurrentVectors;
 use orochi_encoding::json::KeyPath;
 use orochi_encoding::{MAX_VECTOR_ROWS, Order, Position, Selection, Test, Vector};
+use single::SingleRow;
 use std::rc::Rc;
 pub use subcolumns::{Detail, JsonField};
 
@@ -54,8 +55,7 @@ pub struct RowReader {
     keep: CachePolicy,
     /// Whether its scan prefetches cold vectors.
     pub is_prefetched: bool,
-    /// Values of a single row.
-    copies: Vec<Vec<u64>>,
+    single: SingleRow,
     /// Collects read errors, if unreadable values become NULL.
     damage: Option<Vec<OrochiError>>,
 }
@@ -84,7 +84,7 @@ impl RowReader {
             fields: None,
             keep: CachePolicy::Bypass,
             is_prefetched: false,
-            copies: Vec::new(),
+            single: SingleRow::default(),
             damage: None,
         }
     }
@@ -291,18 +291,14 @@ impl RowReader {
         self.stripe.finish(store, column, found, &self.selected)
     }
 
-    fn has_type(&self, column: usize, attribute: &pg_sys::FormData_pg_attribute) -> bool {
-        let found = self.stripe.footer().columns().get(column).map(|c| c.column_type.physical);
-        found == Some(columns::column_type(attribute).physical)
-    }
-
     fn check_type(
         &self,
         store: &Store,
         column: usize,
         attribute: &pg_sys::FormData_pg_attribute,
     ) -> Result<(), OrochiError> {
-        if self.has_type(column, attribute) {
+        let found = self.stripe.footer().columns().get(column).map(|entry| entry.column_type.physical);
+        if found == Some(columns::column_type(attribute).physical) {
             return Ok(());
         }
         Err(OrochiError::Corrupted {

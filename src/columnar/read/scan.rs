@@ -212,7 +212,7 @@ impl TableScan {
     }
 
     #[inline]
-    fn table(&self) -> Rel<'static> {
+    fn table(&self) -> Rel<'_> {
         // SAFETY: the scan holds a reference to its relation.
         unsafe { Rel::new(self.base.rs_rd) }
     }
@@ -241,15 +241,16 @@ impl TableScan {
 
     /// The session's cached tombstones for parallel workers; see [`tombstone_cache::serialize`].
     pub fn serialize_tombstones(&mut self) -> Vec<u64> {
-        let words = self.state().store.as_ref().map(tombstone_cache::serialize).unwrap_or_default();
+        let ScanState { store, snapshot, .. } = self.state();
+        let words = store.as_ref().map(|store| tombstone_cache::serialize(store, *snapshot)).unwrap_or_default();
         self.release_store();
         words
     }
 
     /// Caches the tombstones that the leader has serialized.
     pub fn restore_tombstones(&mut self, words: &[u64]) {
-        if let Some(store) = &self.state().store {
-            tombstone_cache::restore(store, words);
+        if let ScanState { store: Some(store), snapshot, .. } = self.state() {
+            tombstone_cache::restore(store, *snapshot, words);
         }
         self.release_store();
     }

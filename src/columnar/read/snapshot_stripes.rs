@@ -26,6 +26,8 @@ const BLOCKS_PER_LOOKUP: u64 = 4096;
 
 /// Look-ups in one stripe before all its tombstones are read.
 const BEFORE_TOMBSTONES: u32 = 8;
+/// A large stripe can have many, so it requires one more lookup for this many rows.
+const ROWS_PER_LOOKUP: u32 = 4096;
 /// Maximum number of cached tombstone words, 16 bytes each.
 const MAX_TOMBSTONES: usize = 1 << 19;
 
@@ -90,6 +92,9 @@ pub struct SnapshotStripes {
     present: Option<CurrentStripes>,
 }
 
+/// A stripe and its tombstones.
+pub type StripeRows = (Rc<OpenStripe>, Rc<TombstoneSet>);
+
 /// The result of a lookup in the list.
 pub enum ListLookup {
     /// There is no list: the snapshot does not allow one, or the scan is still short and no recent stripe has the row.
@@ -113,12 +118,32 @@ impl SnapshotStripes {
     ///
     /// The cache belongs to this snapshot, which must stay registered until the next call.
     pub fn find(&mut self, store: &Store, row: RowNumber, snapshot: Snap) -> Result<ListLookup, OrochiError> {
+        match self.list(store, snapshot)? {
+            Some(list) => list.find(store, row, snapshot),
+            None if may_list(snapshot) => Self::find_in_recent(store, row, snapshot),
+            None => Ok(ListLookup::Unknown),
+        }
+    }
+
+    /// The stripes that overlap the rows `first..=last`, each with a set that has its deleted rows among them. `None` without a list.
+    pub fn overlapping(
+        &mut self,
+        store: &Store,
+        first: RowNumber,
+        last: RowNumber,
+        snapshot: Snap,
+    ) -> Result<Option<Vec<StripeRows>>, OrochiError> {
+        self.list(store, snapshot)?.map(|list| list.overlapping(store, first, last, snapshot)).transpose()
+    }
+
+    /// Counts a lookup, and returns the list if the snapshot allows one and it pays off by now.
+    fn list(&mut self, store: &Store, snapshot: Snap) -> Result<Option<&mut List>, OrochiError> {
         if !may_list(snapshot) {
             self.list = None;
-            return Ok(ListLookup::Unknown);
+            return Ok(None);
         }
         if !self.is_worthwhile(store) {
-            return Self::find_in_recent(store, row, snapshot);
+            return Ok(None);
         }
         let version =
             Version { file: store.relation().file(), snapshot: snapshot.identity(), changes: stripe::changes() };
@@ -126,7 +151,7 @@ impl SnapshotStripes {
             self.list = Some((version, List::new(stripe::list(store, snapshot)?)));
             self.present = None;
         }
-        self.list.as_mut().map_or(Ok(ListLookup::Unknown), |(_, list)| list.find(store, row, snapshot))
+        Ok(self.list.as_mut().map(|(_, list)| list))
     }
 
     /// Whether a stripe or reservation has, or may get, a row that is absent or dead in the row store and has no
@@ -214,13 +239,36 @@ impl List {
         for seen in self.stripes[around].iter_mut().filter(|seen| seen.described.meta.contains(row.0)) {
             let stripe = stripe::open_described(store, seen.described)?;
             if let Some(at) = stripe.find(store, row)? {
-                let read = if may_hold { seen.read_tombstones(store, snapshot) } else { 0 };
+                let read = if may_hold { seen.read_tombstones(store, &stripe, snapshot)? } else { 0 };
                 let dead = seen.is_marked(store, row, snapshot);
                 self.tombstones += read;
                 return Ok(if dead { ListLookup::Dead } else { ListLookup::At(stripe, at) });
             }
         }
         Ok(ListLookup::Nowhere)
+    }
+
+    fn overlapping(
+        &mut self,
+        store: &Store,
+        first: RowNumber,
+        last: RowNumber,
+        snapshot: Snap,
+    ) -> Result<Vec<StripeRows>, OrochiError> {
+        let mut found = Vec::new();
+        let candidates = self.around(first).start..self.around(last).end;
+        for seen in self.stripes[candidates].iter_mut().filter(|seen| seen.described.meta.last_row >= first.0) {
+            let stripe = stripe::open_described(store, seen.described)?;
+            if self.tombstones < MAX_TOMBSTONES {
+                self.tombstones += seen.read_tombstones(store, &stripe, snapshot)?;
+            }
+            let dead = match &seen.dead {
+                Some((dead, inserted)) if sees_none_since(*inserted, snapshot) => dead.clone(),
+                _ => Rc::new(TombstoneSet::load(store, first, last, snapshot)),
+            };
+            found.push((stripe, dead));
+        }
+        Ok(found)
     }
 }
 
@@ -252,15 +300,15 @@ impl CurrentStripes {
 
 impl VisibleStripe {
     /// Reads all tombstones of the stripe once if enough rows of it are looked up; returns how many were read.
-    fn read_tombstones(&mut self, store: &Store, snapshot: Snap) -> usize {
+    fn read_tombstones(&mut self, store: &Store, stripe: &OpenStripe, snapshot: Snap) -> Result<usize, OrochiError> {
         self.lookups = self.lookups.saturating_add(1);
-        if self.dead.is_some() || self.lookups <= BEFORE_TOMBSTONES {
-            return 0;
+        if self.dead.is_some() || self.lookups <= BEFORE_TOMBSTONES + stripe.meta.row_count / ROWS_PER_LOOKUP {
+            return Ok(0);
         }
-        let dead = tombstone_cache::of_stripe(store, &self.described.meta, snapshot);
+        let dead = tombstone_cache::of_stripe(store, stripe, snapshot)?;
         let count = dead.words().len();
         self.dead = Some((dead, INSERTED.get()));
-        count
+        Ok(count)
     }
 
     /// Whether the snapshot sees a tombstone of the row. The cached set is bypassed if this backend has since inserted

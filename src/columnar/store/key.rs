@@ -118,6 +118,7 @@ impl Item {
     }
 
     /// `None` for an invalid key.
+    #[inline]
     pub fn parse(key: Key) -> Option<Self> {
         if key.seq < 0 {
             return Some(Self::Blob { blob: u32::MAX - key.id, piece: key.seq.wrapping_sub(i32::MIN) as u32 });

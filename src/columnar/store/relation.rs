@@ -270,9 +270,8 @@ impl<'r> Store<'r> {
         Probe::new(self, [ranges::lock_tuples(first, last), single, bulk], snapshot)
     }
 
-    /// Calls `each` with the visible tuples of a key range in key order, a page at a time if possible. True if the
-    /// visibility of all visited tuples is final.
-    pub fn for_each_visible(&self, range: KeyRange, snapshot: Snap, mut each: impl FnMut(VisibleTuple<'_>)) -> bool {
+    /// Calls `each` with the visible tuples of a key range in key order, a page at a time if possible.
+    pub fn for_each_visible(&self, range: KeyRange, snapshot: Snap, mut each: impl FnMut(VisibleTuple<'_>)) {
         self.visit_while(range, snapshot, |seen| {
             each(seen);
             true
@@ -280,14 +279,14 @@ impl<'r> Store<'r> {
     }
 
     /// Like [`Self::for_each_visible`], until `each` returns false.
-    pub fn visit_while(&self, range: KeyRange, snapshot: Snap, mut each: impl FnMut(VisibleTuple<'_>) -> bool) -> bool {
+    pub fn visit_while(&self, range: KeyRange, snapshot: Snap, mut each: impl FnMut(VisibleTuple<'_>) -> bool) {
         let Some(mut pages) = page::Reader::new(self.relation(), snapshot) else {
             let mut items = self.scan(range, snapshot);
             while let Some(stored) = items.next_visible()
                 && each(VisibleTuple { item: stored.item, tid: stored.pinned.tid(), tuple: stored.pinned.view() })
             {
             }
-            return false;
+            return;
         };
         let mut leaves = self.leaves(range);
         let (mut tids, mut more) = (Vec::new(), true);
@@ -296,26 +295,62 @@ impl<'r> Store<'r> {
             tids.clear();
             more = leaves.next(&mut tids).map_err(|error| damage::recorded(self, error)).or_raise();
             all += tids.len();
-            let mut rest = tids.as_slice();
-            while let Some(run) = pages.open(rest) {
-                gone += run.gone();
-                if let Some(tid) = run.unused {
-                    damage::verify_entry(self, &range, tid);
-                }
-                let mut seen =
-                    run.seen().filter_map(|(_, place)| VisibleTuple::new(&range, place, pages.tuple(place)?));
-                if !seen.all(&mut each) {
-                    return pages.all_certain();
-                }
-                rest = rest.get(run.len()..).unwrap_or_default();
-            }
+            let Some(dangling) = self.visit_tids(&range, &tids, &mut pages, &mut each) else { return };
+            gone += dangling;
         }
         if gone * 4 > all {
             // An index scan marks dangling entries as dead, so that later scans skip them.
             let mut items = self.scan(range, snapshot);
             while items.next_any().is_some() {}
         }
-        pages.all_certain()
+    }
+
+    /// Calls `each` with the visible tuples among some TIDs of a range. Returns how many TIDs hold no tuple, or `None` once `each` returns false.
+    pub fn visit_tids(
+        &self,
+        range: &KeyRange,
+        mut tids: &[Tid],
+        pages: &mut page::Reader,
+        mut each: impl FnMut(VisibleTuple<'_>) -> bool,
+    ) -> Option<usize> {
+        let mut gone = 0;
+        while let Some(run) = pages.open(tids) {
+            gone += run.gone();
+            if let Some(tid) = run.unused {
+                damage::verify_entry(self, range, tid);
+            }
+            let mut seen = run.seen().filter_map(|(_, place)| VisibleTuple::new(range, place, pages.tuple(place)?));
+            if !seen.all(&mut each) {
+                return None;
+            }
+            tids = tids.get(run.len()..).unwrap_or_default();
+        }
+        Some(gone)
+    }
+
+    /// Calls `each` with the index entries of a key range in key order, without visiting their tuples.
+    #[inline]
+    pub fn for_each_entry(&self, range: KeyRange, mut each: impl FnMut(Item, Tid)) -> Result<(), OrochiError> {
+        let mut leaves = self.leaves(range);
+        let mut entries: Vec<(Key, Tid)> = Vec::new();
+        loop {
+            let has_more = leaves.next(&mut entries).map_err(|error| damage::recorded(self, error))?;
+            for (key, tid) in entries.drain(..) {
+                let Some(item) = Item::parse(key) else { continue };
+                each(item, tid);
+            }
+            if !has_more {
+                return Ok(());
+            }
+        }
+    }
+
+    /// The first index key in a range, whether its tuple still exists or not.
+    pub fn first_key(&self, range: KeyRange) -> Result<Option<Key>, OrochiError> {
+        let mut leaves = self.leaves(range);
+        let mut entries: Vec<(Key, Tid)> = Vec::new();
+        while leaves.next(&mut entries).map_err(|error| damage::recorded(self, error))? && entries.is_empty() {}
+        Ok(entries.first().map(|(key, _)| *key))
     }
 
     /// The TIDs of a key range, in key order.

@@ -2,11 +2,12 @@
 
 use super::Store;
 use super::key::{Item, KeyRange, MAX_PARTS, RowNumber, ranges};
+use super::relation::VisibleTuple;
 use super::tombstones::TombstoneSet;
 use crate::columnar::store::slot::ColumnarSlot;
-use crate::pg::access::heap;
 use crate::pg::access::tid::Tid;
 use crate::pg::access::tuple::View;
+use crate::pg::access::{heap, page};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values::{complete, tuple_from_image};
 use crate::pg::pg_sys;
@@ -76,14 +77,24 @@ pub fn delete_rest(store: &Store, row: RowNumber, cid: Cid) {
 /// Rows with tombstones are omitted: an old snapshot still sees a moved row here, and its own transaction may have
 /// deleted it from the stripe.
 pub fn list(store: &Store, range: KeyRange, snapshot: Snap) -> Vec<(RowNumber, Tid)> {
+    list_among(store, range, None, snapshot)
+}
+
+/// The same among some of the range's TIDs, in key order, if they are given.
+pub fn list_among(store: &Store, range: KeyRange, tids: Option<&[Tid]>, snapshot: Snap) -> Vec<(RowNumber, Tid)> {
     let mut rows: Vec<(RowNumber, Tid)> = Vec::new();
     let mut any_moved = false;
-    store.for_each_visible(range, snapshot, |seen| {
+    let add = |seen: VisibleTuple<'_>| {
         if let Item::Row { row, part: 0 } = seen.item {
             any_moved |= seen.tuple.has_deleter();
             rows.push((row, seen.tid));
         }
-    });
+        true
+    };
+    match tids.zip(page::Reader::new(store.relation(), snapshot)) {
+        Some((tids, mut pages)) => _ = store.visit_tids(&range, tids, &mut pages, add),
+        None => store.visit_while(range, snapshot, add),
+    }
     if any_moved && let (Some((first, _)), Some((last, _))) = (rows.first().copied(), rows.last().copied()) {
         let dead = TombstoneSet::load(store, first, last, snapshot);
         rows.retain(|(row, _)| !dead.contains(*row));

@@ -48,26 +48,42 @@ pub fn is_on(store: &Store, stored: &Stored, row: RowNumber) -> bool {
     }
 }
 
-/// Passes `take` each visible tombstone's words within the rows `first..=last`. True if no in-progress transaction affects the result.
+/// Passes `take` each visible tombstone's words within the rows `first..=last`.
 pub fn each(
     store: &Store,
     first: RowNumber,
     last: RowNumber,
     snapshot: Snap,
     mut take: impl FnMut(&VisibleTuple<'_>, Word),
-) -> bool {
-    let mut settled = true;
+) {
     for range in ranges::tombstones(first, last) {
-        settled &= store.for_each_visible(range, snapshot, |seen| match seen.item {
-            Item::Tombstone(row) => take(&seen, (row.0 / 64, 1 << (row.0 % 64))),
-            Item::BulkTombstone(row) => {
-                let words = bulk_rows(store, row, seen.tuple.payload()).words();
-                words.filter_map(|word| clipped(word, first.0, last.0)).for_each(|word| take(&seen, word));
-            }
-            _ => {}
-        });
+        store.for_each_visible(range, snapshot, |seen| each_word(store, &seen, first, last, |word| take(&seen, word)));
     }
-    settled
+}
+
+/// Passes `take` the words of a tombstone from the key ranges of the rows `first..=last`, without other rows.
+#[inline]
+pub fn each_word(
+    store: &Store,
+    seen: &VisibleTuple<'_>,
+    first: RowNumber,
+    last: RowNumber,
+    mut take: impl FnMut(Word),
+) {
+    match seen.item {
+        Item::Tombstone(row) => take(word_of(row)),
+        Item::BulkTombstone(row) => {
+            let words = bulk_rows(store, row, seen.tuple.payload()).words();
+            words.filter_map(|word| clipped(word, first.0, last.0)).for_each(take);
+        }
+        _ => {}
+    }
+}
+
+/// The word with only this row.
+#[inline]
+pub fn word_of(row: RowNumber) -> Word {
+    (row.0 / 64, 1 << (row.0 % 64))
 }
 
 /// Restricts a word to the rows `first..=last`; `None` if none remain.
@@ -84,14 +100,9 @@ fn clipped((word, mut bits): Word, first: u64, last: u64) -> Option<Word> {
 impl TombstoneSet {
     /// Reads the tombstones of the rows `first..=last`.
     pub fn load(store: &Store, first: RowNumber, last: RowNumber, snapshot: Snap) -> Self {
-        Self::read(store, first, last, snapshot).0
-    }
-
-    /// Like [`Self::load`], and also returns whether the result is independent of in-progress transactions.
-    pub fn read(store: &Store, first: RowNumber, last: RowNumber, snapshot: Snap) -> (Self, bool) {
         let mut words = Vec::new();
-        let settled = each(store, first, last, snapshot, |_, word| words.push(word));
-        (words.into(), settled)
+        each(store, first, last, snapshot, |_, word| words.push(word));
+        words.into()
     }
 
     /// Reads the tombstones of a stripe's interval.

@@ -7,10 +7,11 @@ use super::tombstone_cache::CachedTombstones;
 use crate::columnar::settings;
 use crate::pg::access::relation::FileId;
 use crate::pg::catalog::statistic::{Subject, Summary};
+use crate::pg::server::statement_start;
 use lru::LruCache;
 use orochi_encoding::{ColumnDirectory, DeleteBitmap, Footer, Permutation, RowBlock, Vector};
-use std::cell::RefCell;
-use std::rc::Rc;
+use std::cell::{Cell, RefCell};
+use std::rc::{Rc, Weak};
 
 /// The part of a blob that an entry caches.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -50,6 +51,51 @@ impl Part {
 pub struct Located {
     pub footer: Footer,
     pub pieces: Pieces,
+    /// Shortcuts to the cached directories, by column.
+    directories: RefCell<Vec<Weak<ColumnDirectory>>>,
+    lookups: StatementCounter,
+}
+
+impl Located {
+    pub fn new(footer: Footer, pieces: Pieces) -> Self {
+        Self { footer, pieces, directories: RefCell::default(), lookups: StatementCounter::default() }
+    }
+
+    #[inline]
+    pub fn directory(&self, column: usize) -> Option<Rc<ColumnDirectory>> {
+        self.directories.borrow().get(column)?.upgrade()
+    }
+
+    pub fn link_directory(&self, column: usize, directory: &Rc<ColumnDirectory>) {
+        // The numbers of residuals follow those of all stored columns.
+        let mut directories = self.directories.borrow_mut();
+        if directories.len() <= column && column < 2 * self.footer.stored_columns().len() {
+            directories.resize(column + 1, Weak::new());
+        }
+        if let Some(link) = directories.get_mut(column) {
+            *link = Rc::downgrade(directory);
+        }
+    }
+
+    pub fn count_lookup(&self) -> usize {
+        self.lookups.add(1)
+    }
+}
+
+/// A sum that restarts with each statement.
+#[derive(Default)]
+pub struct StatementCounter(Cell<(i64, usize)>);
+
+impl StatementCounter {
+    /// Returns the statement's new total.
+    #[inline]
+    pub fn add(&self, amount: usize) -> usize {
+        let statement = statement_start();
+        let (latest, sum) = self.0.get();
+        let sum = amount.saturating_add(if latest == statement { sum } else { 0 });
+        self.0.set((statement, sum));
+        sum
+    }
 }
 
 #[derive(Clone)]
@@ -62,7 +108,7 @@ pub enum Entry {
     Scanned,
     Codes(Codes),
     Deleted(Rc<DeleteBitmap>),
-    Tombstones(CachedTombstones),
+    Tombstones(Rc<CachedTombstones>),
     /// `None` if there are no statistics.
     Summary(Option<Rc<Summary>>),
     Widths(Rc<[i32]>),
@@ -96,20 +142,56 @@ struct Cache {
     bytes: usize,
     /// The stripes with an entry of tombstones. Each parallel scan lists them.
     with_tombstones: hashbrown::HashSet<(FileId, u32)>,
+    /// The bytes that the current statement has added.
+    added: StatementCounter,
+}
+
+impl Cache {
+    fn new() -> Self {
+        Self {
+            entries: LruCache::unbounded(),
+            bytes: 0,
+            with_tombstones: Default::default(),
+            added: Default::default(),
+        }
+    }
+
+    fn insert(&mut self, key: Key, entry: Entry) {
+        self.bytes += entry.weight();
+        if let Some((_, old)) = self.entries.push(key, entry) {
+            self.bytes = self.bytes.saturating_sub(old.weight());
+        }
+        if let (file, blob, Part::Tombstones) = key {
+            self.with_tombstones.insert((file, blob));
+        }
+    }
+
+    /// Evicts the least recently used entries.
+    fn evict_beyond(&mut self, limit: usize) {
+        while self.bytes > limit {
+            let Some(((file, blob, part), old)) = self.entries.pop_lru() else { break };
+            if part == Part::Tombstones {
+                self.with_tombstones.remove(&(file, blob));
+            }
+            self.bytes = self.bytes.saturating_sub(old.weight());
+        }
+    }
 }
 
 thread_local! {
-    static CACHE: RefCell<Cache> = RefCell::new(Cache { entries: LruCache::unbounded(), bytes: 0, with_tombstones: Default::default() });
+    static CACHE: RefCell<Cache> = RefCell::new(Cache::new());
+    static IS_USED: Cell<bool> = const { Cell::new(false) };
 }
 
 /// Looks an entry up.
 #[inline]
 pub fn get(file: FileId, blob: u32, part: Part) -> Option<Entry> {
+    IS_USED.set(true);
     CACHE.with_borrow_mut(|cache| cache.entries.get(&(file, blob, part)).cloned())
 }
 
 /// The cached tombstones of a table's stripes, by blob id.
-pub fn tombstones(file: FileId) -> Vec<(u32, CachedTombstones)> {
+pub fn tombstones(file: FileId) -> Vec<(u32, Rc<CachedTombstones>)> {
     CACHE.with_borrow(|cache| {
         let stripes = cache.with_tombstones.iter().filter(|(of, _)| *of == file);
         let known = stripes.filter_map(|(_, blob)| match cache.entries.peek(&(file, *blob, Part::Tombstones))? {
@@ -128,19 +210,38 @@ pub fn put(file: FileId, blob: u32, part: Part, entry: Entry) {
         return;
     }
     CACHE.with_borrow_mut(|cache| {
-        if let Some((_, old)) = cache.entries.push((file, blob, part), entry) {
-            cache.bytes = cache.bytes.saturating_sub(old.weight());
-        }
-        if part == Part::Tombstones {
-            cache.with_tombstones.insert((file, blob));
-        }
-        cache.bytes += weight;
-        while cache.bytes > limit {
-            let Some(((file, blob, part), old)) = cache.entries.pop_lru() else { break };
-            if part == Part::Tombstones {
-                cache.with_tombstones.remove(&(file, blob));
+        cache.added.add(weight);
+        cache.insert((file, blob, part), entry);
+        cache.evict_beyond(limit);
+    });
+}
+
+/// False once the statement has filled most of the cache, and would only evict its own entries.
+pub fn has_room_for_statement() -> bool {
+    CACHE.with_borrow(|cache| cache.added.add(0)) < settings::cache_size_bytes() / 4 * 3
+}
+
+/// Whether the cache has been used since the last call.
+#[inline]
+pub fn take_use() -> bool {
+    IS_USED.replace(false)
+}
+
+/// The bytes of all entries.
+pub fn bytes() -> usize {
+    CACHE.with_borrow(|cache| cache.bytes)
+}
+
+/// Drops all decoded values, and the other entries beyond a limit.
+pub fn shrink(limit: usize) {
+    CACHE.with_borrow_mut(|cache| {
+        // A new table also frees the buckets of the old one.
+        let old = std::mem::replace(cache, Cache::new());
+        for (key, entry) in old.entries {
+            if !matches!(entry, Entry::Vector(_) | Entry::Codes(_) | Entry::Run(_)) {
+                cache.insert(key, entry);
+                cache.evict_beyond(limit);
             }
-            cache.bytes = cache.bytes.saturating_sub(old.weight());
         }
     });
 }

@@ -79,6 +79,11 @@ impl Session {
     }
 }
 
+/// Frees the session's buffer.
+pub(super) fn release() {
+    SESSION.with_borrow_mut(|session| session.buffer = RangeCache::new(BUFFER_BYTES));
+}
+
 /// Runs `body` for ANALYZE, which also reads frozen stripes and needs no neighboring vectors.
 pub fn sampling<R>(body: impl FnOnce() -> R) -> R {
     let _scope = Scoped::set(&SAMPLING, true);

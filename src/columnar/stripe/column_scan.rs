@@ -1,6 +1,6 @@
 //! Reads one column of a local stripe for batches and predicates.
 
-use super::cache::{self, Entry, Part};
+use super::cache::{self, Entry, Part, StatementCounter};
 use super::window::Window;
 use super::{CachePolicy, OpenStripe, shared_cache};
 use crate::columnar::settings;
@@ -9,7 +9,6 @@ use crate::pg::error::OrochiError;
 use crate::pg::server::process::is_parallel_worker;
 use crate::pg::server::statement_start;
 use orochi_encoding::{Encoding, Method, Physical, Vector, image};
-use std::cell::Cell;
 use std::rc::Rc;
 
 /// A smaller vector is decoded in less time than the cache misses of a lookup take.
@@ -17,10 +16,10 @@ const MIN_CACHED_BYTES: u32 = 512;
 const PREFETCH_BYTES: usize = 8 << 10;
 
 thread_local! {
-    /// The start time of the latest statement, and the bytes of cached vectors that it has used.
-    static USED: Cell<(i64, usize)> = const { Cell::new((0, 0)) };
+    /// The bytes of cached vectors that the statement has used.
+    static USED: StatementCounter = StatementCounter::default();
     /// The same for the shared cache.
-    static USED_SHARED: Cell<(i64, usize)> = const { Cell::new((0, 0)) };
+    static USED_SHARED: StatementCounter = StatementCounter::default();
 }
 
 /// Decompressing strings costs more than most operators do, so a session caches the string vectors that it scans repeatedly.
@@ -67,7 +66,10 @@ impl ColumnScan {
                 Some(&mut self.window),
             )?;
         }
-        if is_shared && add_usage(&USED_SHARED, image::len(&found)) <= settings::shared_cache_bytes() / 4 && !is_hit {
+        if is_shared
+            && USED_SHARED.with(|used| used.add(image::len(&found))) <= settings::shared_cache_bytes() / 4
+            && !is_hit
+        {
             shared_cache::put_scanned(stripe, column, vector, &found);
         }
         if is_cacheable && charge(found.memory()) {
@@ -82,7 +84,7 @@ fn is_compressed_text(store: &Store, stripe: &OpenStripe, column: usize, vector:
     let physical = stripe.footer().column(column).ok().map(|entry| entry.column_type.physical);
     Ok(matches!(physical, Some(Physical::Varlena { .. }))
         && stripe.directory(store, column)?.entries().get(vector as usize).is_some_and(|entry| {
-            entry.encoding == Encoding::Fsst
+            matches!(entry.encoding, Encoding::Fsst | Encoding::SeekableFsst)
                 || stripe.footer().is_shredded(column)
                 || (entry.encoding != Encoding::Decimal
                     && entry.compression != Method::None
@@ -102,13 +104,5 @@ fn mark_scanned(stripe: &OpenStripe, column: usize) -> bool {
 
 /// Counts bytes against the statement's share of the cache, and returns whether they fit.
 fn charge(bytes: usize) -> bool {
-    add_usage(&USED, bytes) <= settings::cache_size_bytes() / 4 * 3
-}
-
-/// Returns the statement's new total.
-fn add_usage(usage: &'static std::thread::LocalKey<Cell<(i64, usize)>>, bytes: usize) -> usize {
-    let (statement, (latest, used)) = (statement_start(), usage.get());
-    let used = bytes.saturating_add(if latest == statement { used } else { 0 });
-    usage.set((statement, used));
-    used
+    USED.with(|used| used.add(bytes)) <= settings::cache_size_bytes() / 4 * 3
 }

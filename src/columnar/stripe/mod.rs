@@ -6,6 +6,8 @@ pub mod codes;
 pub mod cold;
 pub(super) mod column_scan;
 pub mod columns;
+pub(super) mod idle;
+pub(super) mod live_rows;
 pub(super) mod parity;
 pub(super) mod pieces;
 pub(super) mod read_ahead;
@@ -14,6 +16,7 @@ mod ring;
 pub(super) mod shared_cache;
 pub mod summaries;
 pub mod tombstone_cache;
+mod value;
 mod window;
 
 use super::store::key::{Item, RowNumber, ranges};
@@ -69,8 +72,6 @@ pub enum CachePolicy {
     /// Scans of whole stripes would only flush the caches.
     Bypass,
     InSession,
-    /// In the session's cache and the shared cache.
-    Shared,
 }
 
 /// A stripe that can be read.
@@ -214,7 +215,7 @@ fn load_footer(store: &Store, meta: &StripeMeta, pieces: Pieces) -> Result<Rc<Lo
     let mut source = BlobSource { store, blob: meta.blob, pieces: &pieces, cold: meta.cold };
     let footer = read_footer(&mut source, meta.footer_offset, meta.footer_len as usize, &mut AlignedBuf::new())?;
     meta.check_footer(&footer)?;
-    Ok(Rc::new(Located { footer, pieces }))
+    Ok(Rc::new(Located::new(footer, pieces)))
 }
 
 fn delete_bitmap(store: &Store, file: FileId, blob: BlobRef, rows: u32) -> Result<Rc<DeleteBitmap>, ReadError> {
@@ -388,11 +389,14 @@ impl OpenStripe {
         let from = self.footer().vector_with(start.max(self.meta.first_row)).unwrap_or(self.footer().vector_count());
         for vector in from..self.footer().vector_count() {
             let rows = self.rows(store, vector)?;
-            for index in 0..rows.len() {
-                let Some(number) = rows.get(index).filter(|number| *number < end) else { return Ok(found) };
-                if number >= start {
-                    found.push((RowNumber(number), Position { vector: vector as u32, index: index as u16 }));
-                }
+            let indexes = rows.lower_bound(start, 0)..rows.lower_bound(end, 0);
+            found.reserve(indexes.len());
+            for index in indexes.clone() {
+                let at = Position { vector: vector as u32, index: index as u16 };
+                found.extend(rows.get(index).map(|number| (RowNumber(number), at)));
+            }
+            if indexes.end < rows.len() {
+                break;
             }
         }
         Ok(found)
@@ -497,6 +501,21 @@ impl OpenStripe {
         Ok(found)
     }
 
+    /// The same for a lookup, whose stripe is open for only one row.
+    fn lookup_directory(&self, store: &Store, column: usize) -> Result<Rc<ColumnDirectory>, OrochiError> {
+        if let Some(found) = self.footer.directory(column) {
+            return Ok(found);
+        }
+        let found = self.cached_directory(store, column)?;
+        self.footer.link_directory(column, &found);
+        Ok(found)
+    }
+
+    /// Counts a lookup, and returns the number of those in this stripe during the statement.
+    pub fn count_lookup(&self) -> usize {
+        self.footer.count_lookup()
+    }
+
     fn cached_directory(&self, store: &Store, column: usize) -> Result<Rc<ColumnDirectory>, OrochiError> {
         let part = Part::Directory(column as u32);
         if let Some(Entry::Directory(directory)) = cache::get(self.file, self.meta.blob.id, part) {
@@ -555,9 +574,6 @@ impl OpenStripe {
             found
                 .finish(&Selection::first(MAX_VECTOR_ROWS))
                 .map_err(|error| self.column_error(store, column, error.into()))?;
-        }
-        if keep == CachePolicy::Shared {
-            shared_cache::put(self, column, vector as u32, &found);
         }
         match Rc::get_mut(&mut allocation) {
             Some(memory) => *memory = found,

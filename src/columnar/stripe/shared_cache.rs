@@ -1,5 +1,5 @@
-//! Shared-memory cache of decoded vectors for point queries, where decoding 1,024 values per column costs as much as
-//! the rest of the statement, and for repeated scans of compressed strings.
+//! Shared-memory cache of decompressed vectors for lookups, where decompressing one costs more than the rest of the
+//! statement, and of decoded strings for repeated scans.
 //!
 //! Entries are never invalidated. A key includes the column directory's checksum, which covers the vector checksums, so
 //! a reused file number cannot return another table's values.
@@ -8,7 +8,7 @@ use super::OpenStripe;
 use super::ring::{self, Key};
 use crate::columnar::settings;
 use crate::pg::server::shared_words::{PARTS, SharedWords};
-use orochi_encoding::{Position, RowBlock, Vector, flat, image};
+use orochi_encoding::{RowBlock, Vector, image};
 use xxhash_rust::xxh3::xxh3_64;
 
 pub static AREA: SharedWords = SharedWords::new(c"orochi shared cache", settings::shared_cache_bytes, ring::clear);
@@ -50,22 +50,26 @@ fn keep(address: Option<CacheAddress>, len: usize, fill: impl FnOnce(&mut [u8]))
     }
 }
 
-/// Passes a value to `take`, or `None` for NULL, if its vector is cached.
 #[inline]
-pub fn value<T>(
-    stripe: &OpenStripe,
-    column: usize,
-    at: Position,
-    take: impl FnOnce(Option<&[u8]>) -> Option<T>,
-) -> Option<T> {
-    let (key, part, hash) = values_address(stripe, column, at.vector)?;
-    let physical = stripe.footer().column(column).ok()?.column_type.physical;
-    AREA.read(part, |words| take(flat::get(ring::get(words, hash, &key)?, physical, at.index.into())?))
+pub(super) fn is_enabled() -> bool {
+    AREA.part_len() > 0
 }
 
-/// Caches a finished vector.
-pub(super) fn put(stripe: &OpenStripe, column: usize, number: u32, vector: &Vector) {
-    keep(values_address(stripe, column, number), flat::len(vector), |bytes| flat::write(vector, bytes));
+/// Passes `take` a decompressed vector, if it is cached. `take` must not raise an error.
+#[inline]
+pub(super) fn with_payload<T>(
+    stripe: &OpenStripe,
+    column: usize,
+    vector: u32,
+    take: impl FnOnce(&[u8]) -> T,
+) -> Option<T> {
+    let (key, part, hash) = values_address(stripe, column, vector)?;
+    AREA.read(part, |words| ring::get(words, hash, &key).map(take))
+}
+
+/// Caches a verified and decompressed vector.
+pub(super) fn put_payload(stripe: &OpenStripe, column: usize, vector: u32, payload: &[u8]) {
+    keep(values_address(stripe, column, vector), payload.len(), |bytes| bytes.copy_from_slice(payload));
 }
 
 /// The index of a row number in an ascending vector. `Some(None)` if it is absent, and `None` on a cache miss.

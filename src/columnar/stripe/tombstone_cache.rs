@@ -1,90 +1,50 @@
-//! Backend-local cache of each stripe's tombstones.
+//! Finds the tombstones of a stripe, and visits as few of their tuples as possible.
 //!
-//! A committed tombstone is visible to every later snapshot, and writers increment a shared counter between creating a
-//! tombstone and committing. A set that involved no in-progress transaction therefore stays valid until the counter
-//! changes. Standbys have no counts and do not cache.
+//! A scan reads the keys in the storage index. It skips a tombstone whose row is not live in the stripe, such as a folded one,
+//! and one that the session has seen committed before. Row numbers are never reused, so such a row stays deleted.
+//! That needs no shared state, and works the same on a standby.
 
+use super::OpenStripe;
 use super::cache::{self, Entry, Part};
+use super::live_rows::LiveRows;
 use crate::columnar::store::Store;
-use crate::columnar::store::key::{ROWS_PER_BLOCK, RowNumber};
-use crate::columnar::store::tombstones::TombstoneSet;
-use crate::pg::access::relation::FileId;
-use crate::pg::server::shmem::Area;
-use crate::pg::transaction::ids::Xid;
+use crate::columnar::store::key::{Item, KeyRange, RowNumber, ranges};
+use crate::columnar::store::metapage;
+use crate::columnar::store::tombstones::{self, TombstoneSet, Word};
+use crate::pg::access::page;
+use crate::pg::access::tid::Tid;
+use crate::pg::compat;
+use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
-use crate::pg::transaction::state;
-use crate::pg::{compat, server};
-use orochi_encoding::StripeMeta;
+use crate::pg::transaction::snapshot_stamp::SnapshotStamp;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
-const COUNTS: usize = 4096;
-/// Row numbers per counter. Tables may share counters.
-const ROWS_PER_COUNTER: u64 = 1024 * ROWS_PER_BLOCK;
-/// A stripe that spans more counters is not cached.
-const MAX_NEIGHBORHOODS: u64 = 16;
-
-/// How many rows of stripes have been marked as deleted.
-pub static AREA: Area<TombstoneCounts> = Area::new(c"orochi mark counts");
-
-/// Counters of inserted tombstones, in shared memory.
-pub struct TombstoneCounts([AtomicU64; COUNTS]);
-
-impl Default for TombstoneCounts {
-    fn default() -> Self {
-        Self(std::array::from_fn(|_| AtomicU64::new(0)))
-    }
-}
-
-impl TombstoneCounts {
-    fn of(&self, file: FileId, neighborhood: u64) -> &AtomicU64 {
-        &self.0[(file.scattered() + neighborhood as usize) % COUNTS]
-    }
-
-    /// The sum of a stripe's counters, which changes whenever one of them does.
-    fn sum(&self, file: FileId, meta: &StripeMeta) -> Option<u64> {
-        let neighborhoods = meta.first_row / ROWS_PER_COUNTER..=meta.last_row / ROWS_PER_COUNTER;
-        let few = neighborhoods.end() - neighborhoods.start() < MAX_NEIGHBORHOODS;
-        few.then(|| neighborhoods.map(|number| self.of(file, number).load(Ordering::Acquire)).sum())
-    }
-}
-
-/// Counts an inserted tombstone. Its transaction must not have committed yet.
-pub fn count(file: FileId, row: RowNumber) {
-    if let Some(counts) = AREA.get() {
-        counts.of(file, row.0 / ROWS_PER_COUNTER).fetch_add(1, Ordering::Release);
-    }
-}
-
-/// The tombstones of a stripe that every snapshot sees from `since` on.
-#[derive(Clone)]
+/// Rows of a stripe with a single tombstone of another transaction, all visible to one snapshot.
 pub struct CachedTombstones {
     dead: Rc<TombstoneSet>,
-    count: u64,
-    /// All transactions before this one had ended.
-    since: Xid,
+    seen_by: SnapshotStamp,
 }
 
 impl CachedTombstones {
     /// Bytes held.
     pub fn memory(&self) -> usize {
-        size_of_val(self.dead.words())
+        size_of_val(self.dead.words()) + self.seen_by.memory()
     }
 }
 
 /// Maximum number of words passed to parallel workers.
 const MAX_SERIALIZED: usize = 1 << 20;
 
-/// Serializes a table's cached tombstones, so that parallel workers need not read them. Each stripe has its blob id,
-/// count, `since`, length and words.
-pub fn serialize(store: &Store) -> Vec<u64> {
+/// Serializes a table's cached tombstones, so that parallel workers with this snapshot need not visit them. Each stripe has
+/// its blob id, length and words.
+pub fn serialize(store: &Store, snapshot: Snap) -> Vec<u64> {
     let mut words = Vec::new();
     for (blob, known) in cache::tombstones(store.relation().file()) {
         let len = 2 * known.dead.words().len();
-        let fits = words.len() + len <= MAX_SERIALIZED;
+        let is_usable = snapshot.is_plain() && known.seen_by.is_included_in(snapshot);
         // Workers read whatever is omitted.
-        if fits && words.try_reserve(len + 4).is_ok() {
-            words.extend([u64::from(blob), known.count, u64::from(known.since.to_u32()), len as u64]);
+        if is_usable && words.len() + len <= MAX_SERIALIZED && words.try_reserve(len + 2).is_ok() {
+            words.extend([u64::from(blob), len as u64]);
             words.extend(known.dead.words().iter().flat_map(|(word, bits)| [*word, *bits]));
         }
     }
@@ -92,44 +52,109 @@ pub fn serialize(store: &Store) -> Vec<u64> {
 }
 
 /// Caches what the leader has serialized.
-pub fn restore(store: &Store, mut words: &[u64]) {
-    while let [blob, count, since, len, rest @ ..] = words
+pub fn restore(store: &Store, snapshot: Snap, mut words: &[u64]) {
+    while let [blob, len, rest @ ..] = words
         && let Some((rows, rest)) = rest.split_at_checked(*len as usize)
     {
         let mut dead = Vec::new();
         if dead.try_reserve_exact(rows.len() / 2).is_ok() {
             dead.extend(rows.as_chunks().0.iter().map(|[word, bits]| (*word, *bits)));
-            let known = CachedTombstones { dead: Rc::new(dead.into()), count: *count, since: (*since as u32).into() };
-            cache::put(store.relation().file(), *blob as u32, Part::Tombstones, Entry::Tombstones(known));
+            remember(store, *blob as u32, Rc::new(dead.into()), snapshot);
         }
         words = rest;
     }
 }
 
-/// The tombstones of a stripe that the snapshot sees.
-pub fn of_stripe(store: &Store, meta: &StripeMeta, snapshot: Snap) -> Rc<TombstoneSet> {
-    let may_remember =
-        snapshot.is_plain() && !state::is_serializable() && !compat::snapshots_expire() && !server::in_recovery();
-    let file = store.relation().file();
-    // The count has to be read before the tombstones are.
-    let count = AREA.get().filter(|_| may_remember).and_then(|counts| counts.sum(file, meta));
-    let Some(count) = count else { return Rc::new(TombstoneSet::of_stripe(store, meta, snapshot)) };
-    let (blob, part) = (meta.blob.id, Part::Tombstones);
-    if let Some(Entry::Tombstones(known)) = cache::get(file, blob, part)
-        && known.count == count
-        && !snapshot.is_older_than(known.since)
-    {
-        return known.dead;
+fn remember(store: &Store, blob: u32, dead: Rc<TombstoneSet>, snapshot: Snap) {
+    let known = CachedTombstones { dead, seen_by: SnapshotStamp::of(snapshot) };
+    cache::put(store.relation().file(), blob, Part::Tombstones, Entry::Tombstones(Rc::new(known)));
+}
+
+/// The cached rows that are also deleted for this snapshot.
+fn recall(stripe: &OpenStripe, snapshot: Snap) -> Option<Rc<TombstoneSet>> {
+    match cache::get(stripe.file, stripe.meta.blob.id, Part::Tombstones)? {
+        Entry::Tombstones(known) if known.seen_by.is_included_in(snapshot) => Some(known.dead.clone()),
+        _ => None,
     }
-    let (dead, settled) = TombstoneSet::read(store, RowNumber(meta.first_row), RowNumber(meta.last_row), snapshot);
-    let dead = Rc::new(dead);
-    if settled {
-        cache::put(
-            file,
-            blob,
-            part,
-            Entry::Tombstones(CachedTombstones { dead: dead.clone(), count, since: snapshot.oldest().into() }),
-        );
+}
+
+/// A set with those live rows of the stripe whose tombstones the snapshot sees. It may also have other deleted rows.
+pub fn of_stripe(store: &Store, stripe: &OpenStripe, snapshot: Snap) -> Result<Rc<TombstoneSet>, OrochiError> {
+    // A serializable transaction must also visit the tombstones that it does not see.
+    let Some(mut pages) = page::Reader::new(store.relation(), snapshot).filter(|_| !compat::snapshots_expire()) else {
+        return Ok(Rc::new(TombstoneSet::of_stripe(store, &stripe.meta, snapshot)));
+    };
+    let first = RowNumber(stripe.meta.first_row);
+    let last = RowNumber(stripe.meta.last_row);
+    let [single, bulk] = ranges::tombstones(first, last);
+    let known = recall(stripe, snapshot).unwrap_or_default();
+    let mut keys = Keys::default();
+    keys.read(store, single, known.words())?;
+    if metapage::stable_fields(store.table()).has_bulk_tombstones {
+        keys.read(store, bulk, &[])?;
     }
-    dead
+    let tids = keys.tids_to_visit(store, stripe)?;
+
+    let mut committed = keys.known;
+    // Bulk tombstones are always visited, because their keys name only one row.
+    let mut uncached = Vec::new();
+    store.visit_tids(&KeyRange { from: single.from, to: bulk.to }, &tids, &mut pages, |seen| {
+        let is_final = matches!(seen.item, Item::Tombstone(_)) && !seen.tuple.xmin().is_current();
+        let words = if is_final { &mut committed } else { &mut uncached };
+        tombstones::each_word(store, &seen, first, last, |word| words.push(word));
+        true
+    });
+
+    let mut dead = known;
+    if committed != dead.words() {
+        dead = Rc::new(committed.into());
+        remember(store, stripe.meta.blob.id, dead.clone(), snapshot);
+    }
+    if uncached.is_empty() {
+        return Ok(dead);
+    }
+    uncached.extend_from_slice(dead.words());
+    Ok(Rc::new(uncached.into()))
+}
+
+/// The entries of tombstones in the storage index.
+#[derive(Default)]
+struct Keys {
+    /// The cached rows that still have entries.
+    known: Vec<Word>,
+    /// Other single tombstones, by ascending row.
+    unknown: Vec<(RowNumber, Tid)>,
+    bulk: Vec<Tid>,
+}
+
+impl Keys {
+    fn read(&mut self, store: &Store, range: KeyRange, mut cached: &[Word]) -> Result<(), OrochiError> {
+        store.for_each_entry(range, |item, tid| {
+            let Item::Tombstone(row) = item else { return self.bulk.push(tid) };
+            let (number, bit) = tombstones::word_of(row);
+            while cached.first().is_some_and(|word| word.0 < number) {
+                cached = &cached[1..];
+            }
+            if !cached.first().is_some_and(|word| word.0 == number && word.1 & bit != 0) {
+                return self.unknown.push((row, tid));
+            }
+            match self.known.last_mut() {
+                Some(word) if word.0 == number => word.1 |= bit,
+                _ => self.known.push((number, bit)),
+            }
+        })
+    }
+
+    /// In the order of their pages.
+    fn tids_to_visit(&mut self, store: &Store, stripe: &OpenStripe) -> Result<Vec<Tid>, OrochiError> {
+        let mut tids = std::mem::take(&mut self.bulk);
+        let mut live_rows = LiveRows::for_tests(store, stripe, self.unknown.len());
+        for (row, tid) in &self.unknown {
+            if live_rows.as_mut().map_or(Ok(true), |live_rows| live_rows.contains(*row))? {
+                tids.push(*tid);
+            }
+        }
+        tids.sort_unstable_by_key(|tid| tid.block());
+        Ok(tids)
+    }
 }

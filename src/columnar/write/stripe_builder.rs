@@ -16,6 +16,8 @@ use std::sync::OnceLock;
 
 /// Tells whether all servers that may read this one's files know subcolumns. Set when the library is loaded.
 pub static CAN_SHRED: OnceLock<fn() -> bool> = OnceLock::new();
+/// The same for the encodings from which single strings and wide values can be read.
+pub static CAN_SEEK: OnceLock<fn() -> bool> = OnceLock::new();
 
 /// Collects rows of a table into a stripe.
 pub struct StripeBuilder {
@@ -39,6 +41,7 @@ impl StripeBuilder {
         let writer = StripeWriter::new(&types, options.compression(), limits)?
             .with_filters(&ordering::filtered(table))
             .with_subcolumns(&shredded_columns(table))
+            .with_seekable_encodings(CAN_SEEK.get().is_some_and(|can_seek| can_seek()))
             .with_pauses(yield_cpu);
         let values = RowValues::new(table.descriptor(), &types);
         Ok(Self { writer, values, sorter: None, limits })

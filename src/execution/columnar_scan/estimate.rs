@@ -30,6 +30,10 @@ pub struct Estimate {
     pub stripe_rows: f64,
     /// Bytes of a vector over all columns, as they are stored.
     pub vector_bytes: f64,
+    /// The same over the wanted columns that have block compression.
+    pub compressed_bytes: f64,
+    /// The subcolumns of the wanted columns in an average stripe.
+    pub subcolumns: f64,
     /// Stripes in the object store, and their share of the rows of all stripes.
     pub cold_stripes: f64,
     pub cold_share: f64,
@@ -42,6 +46,8 @@ pub const EVERYTHING: Estimate = Estimate {
     vector_count: 0.0,
     stripe_rows: 0.0,
     vector_bytes: 0.0,
+    compressed_bytes: 0.0,
+    subcolumns: 0.0,
     cold_stripes: 0.0,
     cold_share: 0.0,
 };
@@ -94,6 +100,8 @@ pub fn estimate(table: Rel, wanted: &[bool], conditions: &[Condition]) -> Result
         vector_count,
         stripe_rows,
         vector_bytes: sum.bytes as f64 / sum.vectors as f64,
+        compressed_bytes: sum.compressed_bytes as f64 / sum.vectors as f64,
+        subcolumns: sum.subcolumn_vectors as f64 / sum.vectors as f64,
     })
 }
 
@@ -115,6 +123,8 @@ pub fn estimate_group(chunks: &[Oid], wanted: &[bool], conditions: &[Condition])
 struct Sum {
     bytes: u64,
     wanted_bytes: u64,
+    compressed_bytes: u64,
+    subcolumn_vectors: usize,
     rows: u64,
     vectors: usize,
     passing: usize,
@@ -132,6 +142,15 @@ impl Sum {
         let lengths = (0..footer.columns().len()).map(|column| footer.data_len(column));
         self.bytes += lengths.clone().sum::<u64>();
         self.wanted_bytes += lengths.zip(wanted).filter(|(_, wanted)| **wanted).map(|(len, _)| len).sum::<u64>();
+        for (column, entry) in
+            footer.columns().iter().enumerate().filter(|(column, _)| wanted.get(*column) == Some(&true))
+        {
+            // A column with few compressed vectors has hardly shrunk.
+            if entry.data_len < entry.raw_len / 8 * 7 || footer.is_shredded(column) {
+                self.compressed_bytes += footer.data_len(column);
+            }
+            self.subcolumn_vectors += footer.subcolumns(column).len() * footer.vector_count();
+        }
         self.rows += u64::from(footer.row_count());
         self.vectors += footer.vector_count();
         if all_can_pass(conditions, store, stripe, None)? && all_can_have(conditions, store, stripe)? {

@@ -9,13 +9,13 @@ use crate::pg::executor::{ExecNode, Explain};
 use crate::pg::node::named_columns::mark_columns;
 use crate::pg::node::{NodeList, PlanView, Ref, field, nodes};
 use crate::pg::pg_sys::{
-    self, BitmapHeapScanState, BitmapIndexScanState, ExplainState, IndexOnlyScanState, IndexScanState, PlanState, Scan,
-    ScanState, TupleTableSlot,
+    self, BitmapHeapScanState, BitmapIndexScanState, ExplainState, IndexOnlyScanState, IndexScanState, PlanState,
+    SampleScanState, Scan, ScanState, TupleTableSlot,
 };
 use crate::pg::{Rel, compat};
 use std::rc::Rc;
 
-/// Tells the slot of an index or bitmap scan which columns to decode, and disables heap prefetching. Sets up prefetching below an Append.
+/// Tells the slot of an index, bitmap or sample scan which columns to decode, and disables heap prefetching. Sets up prefetching below an Append.
 ///
 /// Only the node's own expressions read that slot: its output is projected, and rows that are locked or modified are fetched again.
 pub fn prepare(node: ExecNode) {
@@ -48,7 +48,13 @@ pub fn prepare(node: ExecNode) {
             // SAFETY: the index and the slot are the scan's own. It fetches rows only to check their visibility.
             unsafe { prepare_scan(&scan.ss, scan.ioss_RelationDesc, scan.ioss_TableSlot, None) };
         }
-        _ => node.downcast().into_iter().for_each(chunk_prefetch::link),
+        _ => match node.downcast::<SampleScanState>() {
+            // SAFETY: the slot is the scan's own, and the scan has not started.
+            Some(scan) => unsafe {
+                prepare_scan(&scan.ss, std::ptr::null_mut(), scan.ss.ss_ScanTupleSlot, Some([NodeList::EMPTY; 2]));
+            },
+            None => node.downcast().into_iter().for_each(chunk_prefetch::link),
+        },
     }
 }
 
@@ -67,8 +73,8 @@ fn check_bitmap(table: Rel, node: ExecNode) {
     }
 }
 
-// PRIVATE: [executor] Tells the slot of PostgreSQL's index or bitmap scan to decode only the columns in that node's
-// expressions.
+// PRIVATE: [executor] Tells the slot of PostgreSQL's index, bitmap or sample scan to decode only the columns in that
+// node's expressions.
 // Check: Other readers of the slot: `ExecAssignScanProjectionInfo`, `IndexRecheck`, `BitmapHeapRecheck`.
 /// False unless the table is columnar. Without `rechecks`, no column is decoded.
 ///

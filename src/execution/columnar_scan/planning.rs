@@ -33,6 +33,10 @@ pub(super) const CHUNKS: usize = 1;
 const DECODING_COST: f64 = 0.5;
 /// Decoding a kilobyte of vectors, in the same unit.
 const KILOBYTE_COST: f64 = 2.0;
+/// Reading one value of a stored vector, in the same unit.
+const VALUE_COST: f64 = 0.25;
+/// Putting one field of a shredded document back, in the same unit.
+const FIELD_COST: f64 = 0.05;
 /// Finding a row by its TID and taking its values out of vectors that are decoded, in units of `cpu_tuple_cost`.
 const FETCH_COST: f64 = 15.0;
 /// Reaching a few rows by an index costs less than this.
@@ -77,6 +81,12 @@ pub fn has_scans() -> bool {
 pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, index: u32, entry: *mut RangeTblEntry) {
     // SAFETY: the hook's arguments live until planning ends.
     let (root, rel, entry) = unsafe { (Ref::of(root), Ref::of(rel), Ref::of(entry)) };
+    if !entry.tablesample.is_null()
+        && !entry.inh
+        && am::is_columnar(OpenRel::table(entry.relid, LockMode::NoLock).rel())
+    {
+        return prevent_physical_tlist(rel);
+    }
     let chunks = entry.covered_tables().oids();
     if !settings::enable_columnar_scan() && chunks.is_empty() || !shmem::is_preloaded() || !is_plain_scan(rel, entry) {
         return;
@@ -205,13 +215,18 @@ fn add_decoding(list: NodeList, rel: PlannerRel, estimate: &Estimate, columns: u
     for path in list.items::<Path>() {
         let fetched = match path.view() {
             PathView::IndexPath(index) if path.pathtype == NodeTag::T_IndexScan => index.indexselectivity * rel.tuples,
-            PathView::BitmapHeapPath(_) => path.rows,
+            PathView::BitmapHeapPath(bitmap) => scan_paths::bitmap_selectivity(bitmap) * rel.tuples,
             _ => continue,
         };
         let in_stripes = fetched.max(1.0) * estimate.stripe_share(rel.tuples);
+        let touched = estimate.touched(in_stripes);
         let kilobytes = estimate.vector_bytes * estimate.columns / 1024.0;
-        let vector = columns as f64 * DECODING_COST + kilobytes * KILOBYTE_COST;
-        let decoding = estimate.touched(in_stripes) * vector + in_stripes * FETCH_COST * costs::cpu_tuple_cost();
+        let by_vectors = touched * (columns as f64 * DECODING_COST + kilobytes * KILOBYTE_COST);
+        // A compressed vector is decompressed even for one value.
+        let by_values = in_stripes * (columns as f64 + estimate.subcolumns) * VALUE_COST
+            + touched * estimate.compressed_bytes / 1024.0 * KILOBYTE_COST;
+        let per_row = FETCH_COST * costs::cpu_tuple_cost() + estimate.subcolumns * FIELD_COST;
+        let decoding = by_vectors.min(by_values) + in_stripes * per_row;
         set!(path, total_cost = path.total_cost + decoding + cold_cost::of_fetches(estimate, in_stripes));
     }
 }

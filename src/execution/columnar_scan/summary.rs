@@ -100,7 +100,7 @@ impl Summary {
     pub fn add(&mut self, store: &Store, stripe: &OpenStripe) -> Result<bool, OrochiError> {
         let (entries, rows) = (stripe.footer().columns(), stripe.footer().row_count());
         if stripe.has_deleted()
-            || !tombstone_cache::of_stripe(store, &stripe.meta, self.snapshot.for_metadata()).is_empty()
+            || !tombstone_cache::of_stripe(store, stripe, self.snapshot.for_metadata())?.is_empty()
             || !self.columns.iter_mut().all(|known| known.accepts(entries.get(known.column), rows))
         {
             return Ok(false);

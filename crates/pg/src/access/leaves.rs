@@ -56,6 +56,25 @@ const NUMBER: u16 = headers::BT_OFFSET_MASK as u16;
 /// TIDs on a page, at most (MaxTIDsPerBTreePage).
 const MAX_TIDS_PER_PAGE: usize = pg_sys::BLCKSZ as usize / size_of::<Tid>();
 
+/// What a reader collects of each entry.
+pub trait Collected {
+    fn from_entry(key: Key, tid: Tid) -> Self;
+}
+
+impl Collected for Tid {
+    #[inline]
+    fn from_entry(_: Key, tid: Tid) -> Self {
+        tid
+    }
+}
+
+impl Collected for (Key, Tid) {
+    #[inline]
+    fn from_entry(key: Key, tid: Tid) -> Self {
+        (key, tid)
+    }
+}
+
 /// A pivot key. Truncated columns are minus infinity.
 type Separator = (i64, i64);
 
@@ -180,14 +199,16 @@ impl Locked {
     }
 
     /// Appends the TIDs of an entry, unless it is dead or an unwanted blob piece.
-    fn add(&self, number: u16, with_dead: bool, any_seq: bool, tids: &mut Vec<Tid>) -> Option<()> {
+    #[inline]
+    fn add<T: Collected>(&self, number: u16, with_dead: bool, any_seq: bool, tids: &mut Vec<T>) -> Option<()> {
         let (start, is_dead) = self.place(number)?;
         let entry = self.at::<Entry>(start)?;
         if (is_dead && !with_dead) || (entry.seq < 0 && !any_seq) {
             return Some(());
         }
+        let key = Key { id: entry.id, seq: entry.seq };
         if entry.info & ALTERNATIVE == 0 {
-            tids.push(entry.tid);
+            tids.push(T::from_entry(key, entry.tid));
             return Some(());
         }
         let (list, count) = entry.tid.parts();
@@ -196,7 +217,7 @@ impl Locked {
         }
         let first = start.checked_add(list as usize)?;
         for number in 0..usize::from(count & NUMBER) {
-            tids.push(self.at(first + number * size_of::<Tid>())?);
+            tids.push(T::from_entry(key, self.at(first + number * size_of::<Tid>())?));
         }
         Some(())
     }
@@ -295,7 +316,7 @@ impl<'r> Leaves<'r> {
 
     /// Appends the next leaf's TIDs in key order; false after the last leaf. A TID may be reused before it is fetched,
     /// but not for a tuple that an earlier MVCC snapshot sees.
-    pub fn next(&mut self, tids: &mut Vec<Tid>) -> Result<bool, OrochiError> {
+    pub fn next<T: Collected>(&mut self, tids: &mut Vec<T>) -> Result<bool, OrochiError> {
         check_for_interrupts();
         // Most point lookups find at most one TID.
         let additional = if tids.is_empty() { 0 } else { MAX_TIDS_PER_PAGE };
@@ -315,7 +336,7 @@ impl<'r> Leaves<'r> {
     }
 
     /// Reads a leaf, and returns the next one. `None` if it is corrupted.
-    fn read(&self, page: &Locked, is_first: bool, tids: &mut Vec<Tid>) -> Option<Option<BlockNumber>> {
+    fn read<T: Collected>(&self, page: &Locked, is_first: bool, tids: &mut Vec<T>) -> Option<Option<BlockNumber>> {
         let KeyRange { from, to } = self.range;
         let opaque = page.opaque()?;
         let next = (opaque.btpo_next != 0).then_some(opaque.btpo_next);
@@ -333,6 +354,7 @@ impl<'r> Leaves<'r> {
         let stop = page.first_not(start, end, Some(if is_first { start } else { end }), is_within)?;
         // A range over several ids excludes the negative sequence numbers of blob pieces.
         let any_seq = from.id == to.id;
+        tids.reserve(usize::from(stop.saturating_sub(start)));
         for number in start..stop {
             page.add(number, self.with_dead, any_seq, tids)?;
         }

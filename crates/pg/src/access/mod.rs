@@ -6,6 +6,7 @@ pub mod free_space;
 pub mod freeze;
 pub mod heap;
 pub mod heap_rewrite;
+pub mod heap_vacuum;
 pub mod in_place;
 pub mod index_cleanup;
 pub mod index_entries;

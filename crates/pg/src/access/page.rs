@@ -58,7 +58,6 @@ pub struct Reader<'r> {
     open: Option<(Page, pg_sys::BlockNumber)>,
     /// The next page, which is being prefetched into the CPU cache.
     ahead: Option<(Page, pg_sys::BlockNumber)>,
-    all_certain: bool,
 }
 
 /// TIDs on one page.
@@ -92,7 +91,7 @@ impl<'r> Reader<'r> {
     /// `None` for a non-MVCC snapshot or a serializable transaction.
     pub fn new(heap: Rel<'r>, snapshot: Snap) -> Option<Self> {
         let plain = snapshot.is_plain() && !state::is_serializable();
-        plain.then_some(Self { heap, snapshot, open: None, ahead: None, all_certain: true })
+        plain.then_some(Self { heap, snapshot, open: None, ahead: None })
     }
 
     /// Pins the first TID's page, checks the visibility of the run on it, and prefetches the next page. `None` without TIDs.
@@ -114,20 +113,14 @@ impl<'r> Reader<'r> {
             self.ahead = Some((page, next));
         }
         let (page, _) = self.open.as_ref()?;
-        let (run, all_certain) = self.look(page, here);
-        self.all_certain &= all_certain;
+        let run = self.look(page, here);
         let (page, _) = self.ahead.as_ref().or(self.open.as_ref())?;
         page.fetch_tuples(&rest[..on_one_page(rest)]);
         Some(run)
     }
 
-    /// Whether later snapshots agree on all tuples so far, apart from future deletions.
-    pub fn all_certain(&self) -> bool {
-        self.all_certain
-    }
-
-    fn look<'a>(&self, page: &Page, tids: &'a [Tid]) -> (Run<'a>, bool) {
-        let (mut run, mut all_certain) = (Run { tids, gone: 0, unused: None, seen: 0 }, true);
+    fn look<'a>(&self, page: &Page, tids: &'a [Tid]) -> Run<'a> {
+        let mut run = Run { tids, gone: 0, unused: None, seen: 0 };
         // SAFETY: the page is pinned, and locked while transactions are looked up and hints written.
         unsafe {
             infallible::LockBuffer(page.0, pg_sys::BUFFER_LOCK_SHARE as i32);
@@ -139,16 +132,13 @@ impl<'r> Reader<'r> {
                     }
                     continue;
                 };
-                let seen = self.snapshot.certainly_sees(&*header).unwrap_or_else(|| {
-                    let seen = sees(self.heap, self.snapshot, page.0, *place, header, len);
-                    all_certain &= self.snapshot.certainly_sees(&*header).is_some();
-                    seen
-                });
+                let certain = self.snapshot.certainly_sees(&*header);
+                let seen = certain.unwrap_or_else(|| sees(self.heap, self.snapshot, page.0, *place, header, len));
                 run.seen |= u64::from(seen) << number;
             }
             infallible::LockBuffer(page.0, pg_sys::BUFFER_LOCK_UNLOCK as i32);
         }
-        (run, all_certain)
+        run
     }
 
     /// A tuple that [`Self::open`] has seen on the page that it opened last.

@@ -55,3 +55,12 @@ pub fn append_with_workers(root: Planner, rel: PlannerRel, append: Ref<AppendPat
         Ref::of(copy.cast())
     }
 }
+
+/// The fraction of its table's rows that a bitmap scan fetches, before any other condition.
+pub fn bitmap_selectivity(path: Ref<pg_sys::BitmapHeapPath>) -> f64 {
+    let mut cost = 0.0;
+    let mut selectivity = 1.0;
+    // SAFETY: the input of a bitmap heap path is an index, AND or OR path, which the function only reads.
+    unsafe { pg_sys::cost_bitmap_tree_node(path.bitmapqual, &mut cost, &mut selectivity) };
+    selectivity
+}

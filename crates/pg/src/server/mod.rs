@@ -17,6 +17,7 @@ pub mod extension_script;
 pub mod function_language;
 pub mod guc;
 pub mod identity;
+pub mod idle_timer;
 pub mod instance;
 pub mod last_statement;
 pub mod locked_settings;

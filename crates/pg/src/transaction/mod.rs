@@ -12,6 +12,7 @@ pub mod sequence_wal;
 pub mod serializable;
 pub mod snapshot;
 pub mod snapshot_guards;
+pub mod snapshot_stamp;
 pub mod state;
 pub mod subtransaction;
 pub mod visible_set;

@@ -2,6 +2,7 @@
 
 use crate::columnar::store::Store;
 use crate::columnar::store::key::{Item, RowNumber, ranges};
+use crate::pg::error::OrRaise;
 use crate::pg::transaction::snapshot::{Kind, Snap};
 use std::ops::Range;
 
@@ -18,10 +19,10 @@ impl Gap {
             return false;
         }
         if !self.0.contains(&first.0) {
-            let next = store.scan(ranges::rows_from(first), snapshot).next_any();
-            let end = next.and_then(|stored| match stored.item {
-                Item::Row { row, .. } => Some(row.0),
-                _ => None,
+            let next = store.first_key(ranges::rows_from(first)).or_raise();
+            let end = next.map(|key| match Item::parse(key) {
+                Some(Item::Row { row, .. }) => row.0,
+                _ => first.0,
             });
             self.0 = first.0..end.unwrap_or(u64::MAX);
         }

@@ -49,7 +49,7 @@ impl<F: Filter> Cursor<F> {
                     }
                 }
                 Some(Open::Rows(cursor)) => {
-                    let tids = store.tids(cursor.range)?;
+                    let tids = cursor.tids.take().map_or_else(|| store.tids(cursor.range), Ok)?;
                     self.open = Some(Open::Places(TidCursor { range: cursor.range, tids, next: 0 }));
                     continue;
                 }

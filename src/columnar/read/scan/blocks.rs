@@ -82,9 +82,9 @@ impl TableScan {
         if is_bitmap_scan {
             note_bitmap_read(store.table(), block, only, state.snapshot);
         }
-        state.block.load(store, block, state.snapshot).or_raise();
-        if let Some(offsets) = only {
-            state.block.retain(offsets);
+        match only {
+            Some(offsets) => state.block.load_offsets(store, block, offsets, state.snapshot).or_raise(),
+            None => state.block.load(store, block, state.snapshot).or_raise(),
         }
         state.index = 0;
         state.sample_block = Some(block);
