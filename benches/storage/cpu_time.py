@@ -1,0 +1,22 @@
+"""The CPU time of server processes, which other load on the machine hardly changes."""
+
+from pathlib import Path
+
+from psycopg2.extensions import connection
+
+from harness.session import ok
+
+
+def of_process(pid: int) -> float:
+    """Seconds so far; 0 once the process has ended."""
+    try:
+        return int(Path(f"/proc/{pid}/schedstat").read_text().split()[0]) / 1e9
+    except FileNotFoundError:
+        return 0.0
+
+
+def measure(session: connection, statements: list[str]) -> tuple[float, list[list[tuple[str, ...]]]]:
+    """The seconds that a session's backend spends on some statements, and their rows."""
+    before = of_process(session.info.backend_pid)
+    results = [ok(session, statement) for statement in statements]
+    return of_process(session.info.backend_pid) - before, results
