@@ -43,6 +43,8 @@ def test_scans_skip_known_tuples(make_server, copies, is_sorted):
     readers = [primary.connect(options=SERIAL), standby.connect(options=SERIAL)]
 
     def blocks_of_scans():
+        # The mover commits asynchronously.
+        primary.query("CHECKPOINT")
         primary.wait_for_replay(standby)
         for reader in readers:
             totals(reader)

@@ -15,6 +15,9 @@ STEPS = settings.size(60, 5000)
 #: One statement, hence one snapshot, that reads both tables in batches.
 COUNT = "SELECT " + ", ".join(f"(SELECT ARRAY[count(*), sum(id), sum(k), min(id), max(k)] FROM {table})" for table in ("h_t", "c_t"))
 SUM = "SELECT sum(id) FROM c_t"
+#: Small statements leave a tombstone for each row, and those of these fill so many leaves of the storage index.
+SMALL_DELETES = "DO 'BEGIN FOR i IN 0..39 LOOP DELETE FROM c_t WHERE id % 3 = 0 AND id BETWEEN i * 300 AND i * 300 + 299; END LOOP; END'"
+LEAVES = 17
 CHANGES = ["DELETE FROM {} WHERE id % 997 = ?", "UPDATE {} SET k = k + 1 WHERE id % 991 = ?", "DELETE FROM {} WHERE k % 499 = ?",
            "INSERT INTO {} SELECT g, g % 1000 FROM generate_series(1, ?) g"]
 
@@ -87,7 +90,7 @@ def test_every_snapshot_counts_what_it_sees(sessions):
 
 
 def test_marks_are_read_once(make_server):
-    """Until there are others. The mover is off, for it puts marks into the stripes' delete bitmaps."""
+    """Later scans read only their index entries. The mover is off, for it puts marks into the stripes' delete bitmaps."""
     server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off"})
     server.query("CREATE EXTENSION orochi")
     writer, reader = server.connect(), server.connect()
@@ -96,13 +99,14 @@ def test_marks_are_read_once(make_server):
     # The first look reads metadata as well.
     blocks(reader, SUM)
     few = blocks(reader, SUM)
-    ok(writer, "DELETE FROM c_t WHERE id % 3 = 0")
+    ok(writer, SMALL_DELETES)
     first = blocks(reader, SUM)
-    # The look before wrote down which transactions have committed; this one remembers.
-    blocks(reader, SUM)
-    assert blocks(reader, SUM) <= few + 5 < first
+    known = blocks(reader, SUM)
+    assert known <= few + LEAVES < first
     ok(writer, "DELETE FROM c_t WHERE id = 20000")
-    assert blocks(reader, SUM) > few + 5
+    assert blocks(reader, SUM) == known + 1
+    assert blocks(reader, SUM) == known
+    ok(writer, "DELETE FROM c_t WHERE id % 3 = 0")
     assert ok(reader, "SELECT count(*) FROM c_t") == [(str(ROWS - ROWS // 3 - 1),)]
 
 
@@ -120,13 +124,12 @@ def test_workers_are_told_the_marks(make_server):
         return min(blocks(session, SUM) for _ in range(6))
 
     few = least()
-    # Small statements, which leave a tombstone for each row.
-    ok(session, "DO 'BEGIN FOR i IN 0..39 LOOP DELETE FROM c_t WHERE id % 3 = 0 AND id BETWEEN i * 300 AND i * 300 + 299; END LOOP; END'")
-    ok(session, "DELETE FROM c_t WHERE id % 3 = 0")
+    ok(session, SMALL_DELETES)
     # The leader remembers nothing yet.
     many = least()
     ok(session, "SET max_parallel_workers_per_gather = 0")
     blocks(session, SUM)
     ok(session, "SET max_parallel_workers_per_gather = 2")
-    assert least() <= few + 5 < many
+    assert least() <= few + LEAVES < many
+    ok(session, "DELETE FROM c_t WHERE id % 3 = 0")
     assert ok(session, "SELECT count(*) FROM c_t") == [(str(ROWS - ROWS // 3),)]

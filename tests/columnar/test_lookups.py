@@ -16,6 +16,7 @@ COLUMNS = {
     "single float4": "-i / 8.0", "double float8": "sqrt(i)", "price numeric": "CASE WHEN i % 2000 = 0 THEN 'NaN' ELSE (i / 100.0)::numeric(9, 2) END",
     "key uuid": "md5(i::text)::uuid", "mac macaddr8": "left(md5(i::text), 16)::macaddr8", "few text": "nullif(i % 4, 0)::text", "nothing text": "NULL",
     "code text": "CASE WHEN i % 9 > 0 THEN repeat(md5(i::text), 1 + (i % 100 = 1)::int * 4) END", "note text": "'note number ' || i",
+    "rare text": "CASE WHEN i % 2100 = 1 THEN 'after a vector of NULLs' END",
     "blob bytea": "CASE WHEN i % 7 > 0 THEN (SELECT string_agg(sha512(int4send(i * 9 + n)), '') FROM generate_series(1, 5 + i % 2) n) END",
     "doc jsonb": """CASE WHEN i % 11 > 0 THEN jsonb_build_object('n', i / 4.0::float8, 's', 'x' || i % 9, 'o', jsonb_build_object('a', ARRAY[i]), 'k' || i % 300, 1)
         WHEN i % 2 = 0 THEN to_jsonb(i) END""",
@@ -45,6 +46,7 @@ def check_lookups(session, chosen):
             same(session, f"SELECT code, doc FROM {{}} WHERE id BETWEEN {first} AND {first + chosen.choice((0, 7, 30, 300))}")
         # Enough rows for the statement to cache whole vectors.
         same(session, "SELECT * FROM {} WHERE owner < 20")
+        same(session, "SELECT rare FROM {} WHERE id IN (2000, 2101, 4000, 4201)")
     ok(session, "RESET ALL")
 
 
@@ -76,13 +78,16 @@ def test_a_wide_value_is_read_alone(server, database):
 def test_samples_read_only_their_columns(server, database):
     session = server.connect(database)
     create(session, "zstd")
+    methods = ("BERNOULLI (10)", "SYSTEM (50)")
+    for method in methods:
+        sample = f"c_t TABLESAMPLE {method} REPEATABLE (7)"
+        assert 2 * blocks(session, f"SELECT sum(owner) FROM {sample}") < blocks(session, f"SELECT * FROM {sample}")
     ok(session, "UPDATE c_t SET small = 5 WHERE id % 50 = 0; DELETE FROM c_t WHERE id % 31 = 0")
-    for method in ("BERNOULLI (10)", "SYSTEM (50)"):
+    for method in methods:
         sample = f"c_t TABLESAMPLE {method} REPEATABLE (7)"
         whole = ok(session, f"SELECT id, note, t FROM c_t t TABLESAMPLE {method} REPEATABLE (7) WHERE flag")
         assert whole and ok(session, f"SELECT id, note FROM {sample} WHERE flag") == [row[:2] for row in whole]
         assert ok(session, f"SELECT id, note FROM {sample} WHERE flag FOR SHARE") == [row[:2] for row in whole]
-        assert 2 * blocks(session, f"SELECT sum(owner) FROM {sample}") < blocks(session, f"SELECT * FROM {sample}")
     assert ok(session, "SELECT count(*), sum(id) FROM c_t TABLESAMPLE BERNOULLI (100)") == ok(session, "SELECT count(*), sum(id) FROM c_t")
     session.close()
 

@@ -26,8 +26,8 @@ const KEPT_BYTES: usize = 2 << 20;
 /// A verified and decompressed vector.
 #[derive(Default)]
 struct Payload {
-    /// Its file, blob and offset.
-    source: Option<(FileId, u32, u64)>,
+    /// Its file, blob, column and number. An offset would not do, because a vector of NULLs shares it with the next.
+    source: Option<(FileId, u32, usize, u32)>,
     bytes: AlignedBuf,
 }
 
@@ -117,7 +117,7 @@ impl Buffers {
             self.payloads.resize_with(slot + 1, Payload::default);
         }
         let payload = &mut self.payloads[slot];
-        let source = Some((stripe.file, stripe.meta.blob.id, entry.offset));
+        let source = Some((stripe.file, stripe.meta.blob.id, column, at.vector));
         if payload.source != source {
             let is_shared = entry.compression != Method::None && shared_cache::is_enabled();
             if is_shared {
