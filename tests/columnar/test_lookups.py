@@ -18,7 +18,8 @@ COLUMNS = {
     "code text": "CASE WHEN i % 9 > 0 THEN repeat(md5(i::text), 1 + (i % 100 = 1)::int * 4) END", "note text": "'note number ' || i",
     "rare text": "CASE WHEN i % 2100 = 1 THEN 'after a vector of NULLs' END",
     "blob bytea": "CASE WHEN i % 7 > 0 THEN (SELECT string_agg(sha512(int4send(i * 9 + n)), '') FROM generate_series(1, 5 + i % 2) n) END",
-    "doc jsonb": """CASE WHEN i % 11 > 0 THEN jsonb_build_object('n', i / 4.0::float8, 's', 'x' || i % 9, 'o', jsonb_build_object('a', ARRAY[i]), 'k' || i % 300, 1)
+    "doc jsonb": """CASE WHEN i % 11 > 0 THEN
+        jsonb_build_object('n', i / 4.0::float8, 's', 'x' || i % 9, 'o', jsonb_build_object('a', ARRAY[i]), 'k' || i % 300, 1)
         WHEN i % 2 = 0 THEN to_jsonb(i) END""",
 }
 PLANS = {"Index Scan": "enable_bitmapscan", "Bitmap Heap Scan": "enable_indexscan"}

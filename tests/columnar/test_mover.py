@@ -254,6 +254,8 @@ def test_lookups_pass_over_what_the_mover_leaves_behind(server):
     connection = server.connect("mover")
     with connection.cursor() as cursor:
         cursor.execute("SET orochi.row_store_rows = 100; CREATE TABLE t (k int PRIMARY KEY) USING columnar")
+        # Otherwise the mover removes the dead stripes itself.
+        cursor.execute("ALTER TABLE t SET (toast.autovacuum_enabled = off)")
         for turn in range(150):
             cursor.execute("INSERT INTO t SELECT %s * 50 + i FROM generate_series(1, 50) i", (turn,))
             cursor.execute("CALL orochi.columnar_compact('t')")
