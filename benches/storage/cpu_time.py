@@ -6,6 +6,8 @@ from psycopg2.extensions import connection
 
 from harness.session import ok
 
+Rows = list[tuple[str, ...]]
+
 
 def of_process(pid: int) -> float:
     """Seconds so far; 0 once the process has ended."""
@@ -15,7 +17,7 @@ def of_process(pid: int) -> float:
         return 0.0
 
 
-def measure(session: connection, statements: list[str]) -> tuple[float, list[list[tuple[str, ...]]]]:
+def measure(session: connection, statements: list[str]) -> tuple[float, list[Rows]]:
     """The seconds that a session's backend spends on some statements, and their rows."""
     before = of_process(session.info.backend_pid)
     results = [ok(session, statement) for statement in statements]

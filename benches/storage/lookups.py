@@ -40,6 +40,12 @@ WIDE = [column for n in range(1, 9) for column in (
     f"'state ' || abs(hashint4(i + {n * 7}) % {n * 4})", f"to_hex(hashint4(i * {n} + 5))")][:38]
 
 
+def require_same(title: str, expected: list[cpu_time.Rows], found: list[cpu_time.Rows]) -> None:
+    """Compares the results of some statements, in any order of rows."""
+    if [sorted(map(str, rows)) for rows in expected] != [sorted(map(str, rows)) for rows in found]:
+        sys.exit(f"{title}: the results differ")
+
+
 class Tables:
     """A session for each access method, in its own schema."""
 
@@ -70,8 +76,7 @@ class Tables:
         for number in range(ROUNDS + 1):
             statements = [f"EXECUTE lookup ({chosen.randrange(keys)})" for _ in range(STATEMENTS)]
             (heap, expected), (ours, found) = (cpu_time.measure(session, statements) for session in self.sessions)
-            if [sorted(map(str, rows)) for rows in expected] != [sorted(map(str, rows)) for rows in found]:
-                sys.exit(f"{title}: the results differ")
+            require_same(title, expected, found)
             if number > 0:
                 totals = [totals[0] + heap, totals[1] + ours]
         line = f"{title:46} heap {totals[0] / ROUNDS / STATEMENTS * 1e6:7.0f} us, ratio"
@@ -143,8 +148,7 @@ def joins(server: Server, directory: Path, bars: scans.Bars, scale: float) -> No
     for query in queries(Path(applications.__file__).parent):
         if query.name.startswith("joins"):
             (heap, expected), (ours, found) = (min(cpu_time.measure(session, [query.sql]) for _ in range(3)) for session in sessions)
-            if expected != found:
-                sys.exit(f"{query.name}: the results differ")
+            require_same(query.name, expected, found)
             bars.check(query.name, {"heap": heap, "columnar": ours}, 1.5)
 
 
