@@ -72,6 +72,8 @@ pub fn prefetch_states<T>(states: &[T], rows: &Selection, groups: &[u32]) {
 pub const FEW_GROUPS: usize = 64;
 
 /// Reduces the rows of each of few groups. Neighboring rows use separate accumulators, so that none waits for the previous store.
+///
+/// `value` may be called for rows that are not selected.
 #[inline(always)]
 pub fn reduce_few(
     rows: &Selection,
@@ -80,17 +82,23 @@ pub fn reduce_few(
     value: impl Fn(usize) -> i64,
     combine: impl Fn(i64, i64) -> i64,
 ) -> [i64; FEW_GROUPS] {
-    let mut lanes = [[identity; FEW_GROUPS]; 4];
-    let mut add = |lane: usize, row: usize| {
-        let state = &mut lanes[lane][groups[row] as usize % FEW_GROUPS];
+    let mut lanes = [[identity; 2 * FEW_GROUPS]; 4];
+    let mut add = |lane: usize, row: usize, slot: usize| {
+        let state = &mut lanes[lane][slot % (2 * FEW_GROUPS)];
         *state = combine(*state, value(row));
     };
-    if rows.is_full() {
+    if rows.count() >= MAX_ROWS / 4 * 3 {
+        // A loop over all rows is faster than one over bits. Those that are not selected go to a spare slot.
+        let mut slots = groups.map(|group| group as u8 % FEW_GROUPS as u8);
+        Selection::first(MAX_ROWS).and_not(rows).iter().for_each(|row| slots[row] = FEW_GROUPS as u8);
         for block in 0..MAX_ROWS / 8 {
-            (0..8).for_each(|offset| add(offset % 4, block * 8 + offset));
+            for offset in 0..8 {
+                let row = block * 8 + offset;
+                add(offset % 4, row, slots[row].into());
+            }
         }
     } else {
-        rows.iter().for_each(|row| add(row % 4, row));
+        rows.iter().for_each(|row| add(row % 4, row, groups[row] as usize % FEW_GROUPS));
     }
     let [a, b, c, d] = &lanes;
     std::array::from_fn(|group| combine(combine(a[group], b[group]), combine(c[group], d[group])))
@@ -116,6 +124,17 @@ mod unit {
         gap.remove(12);
         assert_eq!(runs(&gap), None);
         assert_eq!(runs(&Selection::none()), None);
+    }
+
+    #[test]
+    fn few_groups_get_only_selected_rows() {
+        let groups: [u32; MAX_ROWS] = std::array::from_fn(|row| (row * 7 % FEW_GROUPS) as u32);
+        for period in [2, 5, 100, 5000] {
+            let rows = Selection::first(MAX_ROWS).filter(|row| (row + 1) % period != 0);
+            let mut expected = [0; FEW_GROUPS];
+            rows.iter().for_each(|row| expected[groups[row] as usize] += row as i64);
+            assert_eq!(reduce_few(&rows, &groups, 0, |row| row as i64, i64::wrapping_add), expected);
+        }
     }
 
     #[test]
