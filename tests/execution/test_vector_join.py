@@ -76,6 +76,18 @@ def test_keys_go_down(session):
         assert ok(session, sql) == ok(session, sql.replace("FROM v", "FROM h v"))
 
 
+def test_few_keys_precede_conditions(session):
+    """A condition is not tested on whole vectors once the keys leave most of them empty."""
+    rows = "SELECT abs(hashint4(i) % 50000) AS k, 'state ' || i % 3 AS state, nullif(i % 5, 0) AS n FROM generate_series(1, 100000) i"
+    ok(session, f"CREATE TABLE scattered USING columnar AS {rows}; CREATE TABLE scattered_heap USING heap AS {rows}")
+    ok(session, "CREATE TABLE wanted USING heap AS SELECT i * 2400 AS k FROM generate_series(1, 20) i; ANALYZE scattered, wanted")
+    for condition in ("state IN ('state 1', 'state 7')", "state = 'state 2' AND n IS NOT NULL", "state = 'state 0' AND (n IS NULL OR n IN (1, 3))"):
+        sql = f"SELECT count(*), sum(k), max(state) FROM scattered JOIN wanted USING (k) WHERE {condition}"
+        scan, = (node for node in nodes(session, sql, analyze=True) if node.get("Custom Plan Provider") == "ColumnarScan")
+        assert scan["Rows Removed by Join Keys"] > scan["Rows Skipped"], scan
+        assert ok(session, sql) == ok(session, sql.replace("scattered", "scattered_heap"))
+
+
 def test_keys_go_down_to_partitions(session):
     """Scans of partitions are told of the keys like those of a table, whatever the number of the column in each."""
     ok(session, "CREATE TABLE parts (id int8, k int4, n numeric) PARTITION BY RANGE (id)")

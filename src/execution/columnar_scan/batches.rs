@@ -4,6 +4,7 @@ pub(super) mod nearest;
 pub(super) mod runs;
 
 use super::node::State;
+use super::runtime_filter::RuntimeFilter;
 use crate::columnar::read::cursor::{Part, RowSink};
 use crate::columnar::read::scan::TableScan;
 use crate::columnar::store::row_image::{Field, Layout};
@@ -289,6 +290,8 @@ fn next_in_table(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Op
         removed += before - rows.count();
         input.rows = rows;
         drop(filter);
+        state.filter.0.borrow_mut().defers_conditions =
+            state.runtime_filters.iter().any(RuntimeFilter::empties_batches);
         node.count_filtered(removed);
         if let Some(pruner) = batches.pruner.as_ref().filter(|_| filtered && !rows.is_empty()) {
             // SAFETY: `filtered` means that the open scan is at a vector of a stripe.

@@ -60,6 +60,11 @@ impl RuntimeFilter {
         self.passed * 100 / self.seen.max(1)
     }
 
+    /// Whether less than one row of a full batch has recently passed.
+    pub fn empties_batches(&self) -> bool {
+        self.seen > TRIAL && self.passed * MAX_ROWS < self.seen
+    }
+
     /// Call on a rescan, which may have other keys.
     pub fn restart(&mut self) {
         (self.seen, self.passed) = (0, 0);

@@ -243,6 +243,8 @@ pub struct ZoneFilter {
     keys: Vec<(usize, SharedKeys)>,
     /// Conditions that are left to whoever reads batches, where they cost less.
     left: Vec<bool>,
+    /// All conditions are left to whoever reads batches, because its joins empty many vectors without them.
+    pub defers_conditions: bool,
     /// The conditions that all remaining rows of the current vector satisfy.
     decided: Vec<bool>,
     /// Set if stripes are summarized instead of read.
@@ -270,6 +272,7 @@ impl ZoneFilter {
             bounds: Vec::new(),
             keys: Vec::new(),
             left: Vec::new(),
+            defers_conditions: false,
             decided: Vec::new(),
             summary: None,
             extremes: Vec::new(),
@@ -516,7 +519,7 @@ impl Filter for SharedFilter {
         }
         let before = rows.count();
         for (number, condition) in filter.conditions.iter().enumerate() {
-            let left = filter.is_left(Some(number));
+            let left = filter.defers_conditions || filter.is_left(Some(number));
             decided.push(
                 condition.holds_throughout(store, reader)?
                     || (!left && condition.narrow(store, reader, rows)? && condition.exact),

@@ -7,7 +7,7 @@ use super::planning::JoinPlan;
 use crate::execution::batch_path::{batch_cost, produces_batches};
 use crate::execution::custom_path::{BatchPath, BatchPathRef};
 use crate::pg::memory::stack;
-use crate::pg::node::{PathView, Planner, PlannerRel, Ref, field, nodes};
+use crate::pg::node::{PathView, Planner, PlannerRel, Ref, field, nodes, relids};
 use crate::pg::pg_sys::{JoinPath, Path, RelOptInfo};
 use crate::pg::session_state::Scoped;
 use std::cell::RefCell;
@@ -16,6 +16,10 @@ use std::collections::BTreeMap;
 /// How much more VectorJoin may cost than a nested loop and than other joins, as multiples of their scans.
 const LOOP_MARGIN: f64 = 4.0;
 const ROW_JOIN_MARGIN: f64 = 0.5;
+/// A loop in a join of more tables has a wider margin.
+const FEW_TABLES: f64 = 4.0;
+/// Less than planning such a join takes for each of its tables, in units of `seq_page_cost`.
+const PLANNING_COST: f64 = 20.0;
 /// Scans of fewer rows do not count.
 const MIN_ROWS: f64 = 10_000.0;
 
@@ -85,10 +89,21 @@ pub(super) fn needs_all_rows(root: Planner) -> bool {
 
 fn margin(path: Ref<Path>) -> f64 {
     match path.view() {
-        PathView::NestPath(_) => LOOP_MARGIN * scan_cost(path),
+        PathView::NestPath(_) => loop_margin(path),
         PathView::HashPath(_) | PathView::MergePath(_) => ROW_JOIN_MARGIN * scan_cost(path),
         _ => 0.0,
     }
+}
+
+/// Errors multiply with each join, so the margin grows with the number of tables.
+fn loop_margin(path: Ref<Path>) -> f64 {
+    let scans = scan_cost(path);
+    let join = path.rel();
+    let tables = relids!(join.relids).iter().count() as f64;
+    if tables <= FEW_TABLES || scans == 0.0 {
+        return LOOP_MARGIN * scans;
+    }
+    (LOOP_MARGIN * scans + PLANNING_COST * tables) * (tables - FEW_TABLES + 1.0)
 }
 
 /// The cost of the large vectorized scans in a tree of joins.
