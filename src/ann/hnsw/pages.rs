@@ -3,7 +3,8 @@
 use super::layout::{Header, LINK_COUNT, Layout, Meta, Node, PAGE, State, encode_links};
 use crate::ann::indexed::{Tid, refuse_pages};
 use crate::pg::error::OrochiError;
-use crate::pg::index::index_pages::{Patch, Peeker, extend, patch_pages, prefetch, read};
+use crate::pg::index::index_pages::{Patch, extend, patch_pages, read};
+use crate::pg::storage::buffer_hints::{Peeker, prefetch};
 use crate::pg::{Rel, check_for_interrupts};
 use bytemuck::bytes_of;
 use orochi_vectors::hnsw::codec::Codec;

@@ -3,6 +3,7 @@
 use super::blob;
 use crate::columnar::store::key::{Item, ranges};
 use crate::columnar::store::{Store, Stored};
+use crate::pg::access::page::Page;
 use crate::pg::access::tid::Tid;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::BlobRef;
@@ -90,7 +91,7 @@ impl Pieces {
 
     fn fetch_cached(&self, store: &Store, piece: u32) -> Option<Stored> {
         let tid = self.tid(piece).filter(|tid| store.has_block(tid.block()))?;
-        let stored = store.fetch(tid, Snap::any())?;
+        let stored = store.fetch_on(Page::read_by_hint(store.relation(), tid.block()), tid, Snap::any())?;
         (stored.item == Item::Blob { blob: self.blob.id, piece }).then_some(stored)
     }
 

@@ -3,12 +3,14 @@
 //! A stored vector is copied and verified as a whole, unless its values have their own checksums. A compressed one is
 //! decompressed into the shared cache.
 
-use super::blob::ReadError;
+use super::blob::{PIECE, ReadError};
 use super::{CachePolicy, MAX_RAW, OpenStripe, shared_cache};
 use crate::columnar::store::Store;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::access::relation::FileId;
+use crate::pg::access::tuple::OVERHEAD;
 use crate::pg::error::OrochiError;
+use crate::pg::storage::buffer_hints;
 use orochi_encoding::{
     AlignedBuf, Encoding, Method, Physical, Position, Selection, ValueDecoder, Vector, VectorEntry, json, read_payload,
     read_wide_value,
@@ -22,6 +24,8 @@ const MAX_PAYLOAD_BYTES: u32 = 1 << 20;
 const KEPT_PAYLOADS: usize = 64;
 /// The limit of their total size, and of the other buffers.
 const KEPT_BYTES: usize = 2 << 20;
+/// The hardware prefetches the rest of a vector.
+const PREFETCHED_BYTES: usize = 128;
 
 /// A verified and decompressed vector.
 #[derive(Default)]
@@ -49,6 +53,17 @@ pub(super) fn release() {
 }
 
 impl OpenStripe {
+    /// Starts loading what [`Self::with_value`] reads first into the CPU cache, so that the misses of several columns overlap.
+    #[inline]
+    pub fn prefetch_value(&self, store: &Store, column: usize, at: Position) {
+        let Some(directory) = self.footer.directory(column) else { return };
+        let Ok(entry) = directory.entry(at.vector as usize) else { return };
+        let Some(block) = self.footer.pieces.block((entry.offset / PIECE as u64) as u32) else { return };
+        let start = OVERHEAD + (entry.offset % PIECE as u64) as usize;
+        buffer_hints::prefetch(store.relation(), block, 0..OVERHEAD);
+        buffer_hints::prefetch(store.relation(), block, start..start + PREFETCHED_BYTES);
+    }
+
     /// Passes `take` the value of a column with its header, or `None` for NULL. It need not be aligned.
     pub fn with_value<T>(
         &self,

@@ -4,6 +4,7 @@ use super::tuple::View;
 use crate::access::tid::Tid;
 use crate::ffi::infallible;
 use crate::server::process::yield_cpu;
+use crate::storage::buffer_hints;
 use crate::transaction::snapshot::Snap;
 use crate::transaction::state;
 use crate::{Rel, pg_sys};
@@ -17,6 +18,12 @@ impl Page {
         let (main, normal) = (pg_sys::ForkNumber::MAIN_FORKNUM, pg_sys::ReadBufferMode::RBM_NORMAL);
         // SAFETY: the relation is open, and a nonexistent block raises an error.
         Self(unsafe { pg_sys::ReadBufferExtended(relation.raw(), main, block, normal, std::ptr::null_mut()) })
+    }
+
+    /// The same through [`buffer_hints`].
+    #[inline]
+    pub fn read_by_hint(relation: Rel, block: pg_sys::BlockNumber) -> Self {
+        Self(buffer_hints::pin(relation, block))
     }
 
     /// Takes over a pin.
@@ -48,6 +55,12 @@ impl Drop for Page {
 
 /// Where line pointers begin on a page.
 const LINE_POINTERS: usize = std::mem::offset_of!(pg_sys::PageHeaderData, pd_linp);
+
+/// The offset, length and flags of an `ItemIdData`. Its generated accessors loop over single bits, and take 30 ns.
+#[inline]
+fn split_line_pointer(item: u32) -> (usize, usize, u32) {
+    ((item & 0x7fff) as usize, (item >> 17) as usize, item >> 15 & 3)
+}
 
 /// Reads heap tuples by TID, with one pin and lock for consecutive TIDs on a page.
 ///
@@ -221,8 +234,8 @@ impl Page {
     pub fn item(&self, number: u16) -> Option<(usize, usize, u32)> {
         let place = usize::from(number).checked_sub(1).filter(|_| number <= self.items())?;
         // SAFETY: the page is pinned, and `number` has been checked against its line pointer count.
-        let item = unsafe { self.start().add(LINE_POINTERS).cast::<pg_sys::ItemIdData>().add(place).read() };
-        Some((item.lp_off() as usize, item.lp_len() as usize, item.lp_flags()))
+        let item = unsafe { self.start().add(LINE_POINTERS).cast::<u32>().add(place).read() };
+        Some(split_line_pointer(item))
     }
 
     /// Number of line pointers. Those that lead to tuples stay while the page is pinned.
@@ -285,4 +298,15 @@ unsafe fn sees(
     };
     // SAFETY: the tuple is on the buffer's page, whose lock allows setting hint bits.
     unsafe { pg_sys::HeapTupleSatisfiesVisibility(&mut tuple, snapshot.raw(), buffer) }
+}
+
+#[cfg(test)]
+mod unit {
+    use super::*;
+
+    #[test]
+    fn line_pointers_have_the_layout_of_the_bindings() {
+        let bytes = pg_sys::ItemIdData::new_bitfield_1(0x5a31, pg_sys::LP_REDIRECT, 0x4c17);
+        assert_eq!(split_line_pointer(bytes.get(0, 32) as u32), (0x5a31, 0x4c17, pg_sys::LP_REDIRECT));
+    }
 }

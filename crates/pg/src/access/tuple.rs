@@ -7,7 +7,7 @@ use crate::ffi::headers;
 use crate::ffi::infallible;
 use crate::transaction::horizon::Horizon;
 use crate::transaction::ids::{Cid, Xid};
-use crate::transaction::snapshot::Snap;
+use crate::transaction::snapshot::{Kind, Snap};
 use crate::transaction::state;
 use crate::{Rel, compat, pg_sys};
 use std::marker::PhantomData;
@@ -183,12 +183,14 @@ impl Pinned {
 
     /// Like [`Self::fetch`], on a pinned page. It saves the buffer lookup if hint bits decide and no predicate lock is needed.
     pub fn on_page(storage: Rel, snapshot: Snap, page: Page, tid: Tid) -> Option<Self> {
-        if snapshot.is_plain() && !state::is_serializable() && !compat::snapshots_expire() {
+        let sees_all = snapshot.kind() == Kind::Any;
+        if sees_all || (snapshot.is_plain() && !state::is_serializable() && !compat::snapshots_expire()) {
             // SAFETY: the page is pinned, and locked while the header is read.
             let known = unsafe {
                 infallible::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_SHARE as i32);
                 let tuple = page.tuple(tid.offset());
-                let known = tuple.and_then(|(header, len)| Some((header, len, snapshot.certainly_sees(&*header)?)));
+                let known =
+                    tuple.and_then(|(header, len)| Some((header, len, sees_all || snapshot.certainly_sees(&*header)?)));
                 infallible::LockBuffer(page.buffer(), pg_sys::BUFFER_LOCK_UNLOCK as i32);
                 known
             };

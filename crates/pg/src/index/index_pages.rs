@@ -1,17 +1,16 @@
 //! Pages of the vector indexes: their content is read under a lock and changed with a WAL record.
 
 pub mod patch;
-mod recent;
 
 pub use patch::{Patch, patch, patch_pages};
-pub use recent::{Peeker, prefetch};
 
 use crate::ffi::infallible;
+use crate::storage::buffer_hints;
 use crate::{Rel, pg_sys};
 
 /// Bytes of a page after its header.
 pub const CONTENT: usize = pg_sys::BLCKSZ as usize - HEADER;
-const HEADER: usize = 24;
+pub(crate) const HEADER: usize = 24;
 
 /// A pinned and locked buffer.
 struct Locked(pg_sys::Buffer);
@@ -19,7 +18,7 @@ struct Locked(pg_sys::Buffer);
 impl Locked {
     #[inline]
     fn new(index: Rel, block: u32, mode: u32) -> Self {
-        let buffer = recent::pin(index, block);
+        let buffer = buffer_hints::pin(index, block);
         // SAFETY: the buffer has just been pinned.
         unsafe { infallible::LockBuffer(buffer, mode as i32) };
         Self(buffer)

@@ -1,5 +1,6 @@
 //! The buffer manager, the lock manager and temporary files.
 
+pub mod buffer_hints;
 pub mod disk_usage;
 pub mod lock_mode;
 pub mod locks;

@@ -40,6 +40,9 @@ impl RowReader {
         self.filled = 0;
         self.single.words.clear();
         self.single.starts.clear();
+        for column in (0..usize::from(self.stripe.meta.column_count)).filter(|column| self.wants(*column)) {
+            self.stripe.prefetch_value(store, column, at);
+        }
         let desc = slot.descriptor();
         for (column, attribute) in desc.attributes().iter().enumerate() {
             let datum = match () {

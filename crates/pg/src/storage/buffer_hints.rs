@@ -1,9 +1,9 @@
-//! A per-process cache of the buffers in which index pages were last seen.
+//! A per-process cache of the buffers in which pages of vector indexes and of stripes were last seen.
 //!
-//! A graph search touches hundreds of pages for a few nanoseconds each. Knowing their buffers saves the lookups in the shared
+//! A graph search or a lookup of a wide row touches many pages briefly. Knowing their buffers saves the lookups in the shared
 //! buffer table, and lets the CPU load several pages at once. An entry is only a hint: pinning verifies it.
 
-use super::{CONTENT, HEADER};
+use crate::index::index_pages::{self, CONTENT, HEADER};
 use crate::pg_sys::{self, Buffer};
 use crate::{Rel, compat};
 use orochi_simd::prefetch_line;
@@ -11,7 +11,7 @@ use std::ops::Range;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, fence};
 
-/// Covers 2 GB of index with at most 1 MB of memory.
+/// Covers 2 GB of pages with at most 1 MB of memory.
 const SLOTS: usize = 1 << 18;
 /// Pinning by hint does not raise a buffer's usage count, so buffers below this count are pinned the usual way.
 const MIN_USAGE_COUNT: u32 = 3;
@@ -19,29 +19,29 @@ const MIN_USAGE_COUNT: u32 = 3;
 static BUFFERS: [AtomicI32; SLOTS] = [const { AtomicI32::new(0) }; SLOTS];
 
 #[inline]
-fn slot(index: Rel, block: u32) -> &'static AtomicI32 {
-    &BUFFERS[index.oid().to_u32().wrapping_mul(0x9e37_79b9).wrapping_add(block) as usize % SLOTS]
+fn slot(relation: Rel, block: u32) -> &'static AtomicI32 {
+    &BUFFERS[relation.oid().to_u32().wrapping_mul(0x9e37_79b9).wrapping_add(block) as usize % SLOTS]
 }
 
 // PRIVATE: [wal] Reads a buffer's usage count from its header, to choose how to pin it.
 // Check: Whether `ReadRecentBuffer` raises that count; `BUF_USAGECOUNT_MASK`.
 #[inline]
-pub fn pin(index: Rel, block: u32) -> Buffer {
-    let slot = slot(index, block);
+pub(crate) fn pin(relation: Rel, block: u32) -> Buffer {
+    let slot = slot(relation, block);
     let hint = slot.load(Relaxed);
-    // SAFETY: the index is open, and a positive hint is the number of a shared buffer, whose state is atomic.
+    // SAFETY: the relation is open, and a positive hint is the number of a shared buffer, whose state is atomic.
     unsafe {
         // Only `ReadBuffer` charges VACUUM's cost balance. A temporary file may have the number of a shared one.
-        let needs_lookup = pg_sys::VacuumCostActive || index.is_temporary();
+        let needs_lookup = pg_sys::VacuumCostActive || relation.is_temporary();
         let state = || {
             let header = pg_sys::BufferDescriptors.add(hint as usize - 1).cast::<pg_sys::BufferDesc>();
             AtomicU32::from_ptr(&raw mut (*header).state.value).load(Relaxed)
         };
-        if hint > 0 && !needs_lookup && is_popular(state()) && compat::pin_recent(index.raw(), block, hint) {
-            count_hit(index);
+        if hint > 0 && !needs_lookup && is_popular(state()) && compat::pin_recent(relation.raw(), block, hint) {
+            count_hit(relation);
             return hint;
         }
-        let buffer = pg_sys::ReadBuffer(index.raw(), block);
+        let buffer = pg_sys::ReadBuffer(relation.raw(), block);
         slot.store(buffer, Relaxed);
         buffer
     }
@@ -109,7 +109,9 @@ impl<'r> Peeker<'r> {
 
     #[cold]
     fn copy_locked(&self, block: u32, first: usize, out: &mut [u64]) {
-        super::read(self.index, block, |page| out.copy_from_slice(&bytemuck::cast_slice(page)[first..][..out.len()]));
+        index_pages::read(self.index, block, |page| {
+            out.copy_from_slice(&bytemuck::cast_slice(page)[first..][..out.len()])
+        });
     }
 }
 
@@ -120,11 +122,11 @@ fn is_popular(state: u32) -> bool {
 
 // PRIVATE: [relcache] Counts a buffer hit in the entry's pending statistics.
 // Check: `pgstat_count_buffer_read`, `pgstat_count_buffer_hit`.
-/// Counts a buffer hit in `pg_statio_all_indexes`.
+/// Counts a buffer hit in the relation's statistics.
 #[inline]
-fn count_hit(index: Rel) {
-    // SAFETY: null, or this process's pending statistics for the open index.
-    if let Some(info) = unsafe { (*index.raw()).pgstat_info.as_mut() } {
+fn count_hit(relation: Rel) {
+    // SAFETY: null, or this process's pending statistics for the open relation.
+    if let Some(info) = unsafe { (*relation.raw()).pgstat_info.as_mut() } {
         #[cfg(feature = "pg15")]
         let counters = [&mut info.t_counts.t_blocks_fetched, &mut info.t_counts.t_blocks_hit];
         #[cfg(not(feature = "pg15"))]
@@ -135,8 +137,8 @@ fn count_hit(index: Rel) {
 
 /// Starts loading part of a page's content, and its buffer header, into the CPU cache.
 #[inline]
-pub fn prefetch(index: Rel, block: u32, bytes: Range<usize>) {
-    let Ok(buffer) = usize::try_from(slot(index, block).load(Relaxed) - 1) else { return };
+pub fn prefetch(relation: Rel, block: u32, bytes: Range<usize>) {
+    let Ok(buffer) = usize::try_from(slot(relation, block).load(Relaxed) - 1) else { return };
     // SAFETY: both variables are constant after server start.
     let (headers, pages) = unsafe { (pg_sys::BufferDescriptors, pg_sys::BufferBlocks) };
     prefetch_line(headers.wrapping_add(buffer).cast());
