@@ -19,6 +19,16 @@ const INPUT: std::ops::RangeInclusive<usize> = 256..=16 << 20;
 
 /// Values that the crate compresses in turn, which keeps the processor busy.
 const LANES: usize = Compressor::DEFAULT_BULK_LANES;
+/// More than the crate allocates to find symbols, and to build a compressor from known ones.
+const TRAINING_BYTES: usize = 6 << 20;
+const COMPRESSOR_BYTES: usize = 512 << 10;
+
+/// The crate would abort the process if an allocation failed, so its memory is requested and returned first.
+fn check_memory(bytes: usize) -> Result<()> {
+    std::hint::black_box(with_capacity::<u8>(bytes)?);
+    Ok(())
+}
+
 /// A value without its header, and which one that was; `None` if the header is none of a value's.
 fn split(value: &[u8]) -> Option<(i64, &[u8])> {
     match *value.first()? {
@@ -171,6 +181,7 @@ impl FsstEncoder {
         let mut before = None;
         if let Some(lesson) = &lessons.last {
             let (symbols, lens) = lesson.symbols();
+            check_memory(COMPRESSOR_BYTES)?;
             self.compress(&Compressor::rebuild_from(symbols, lens), contents, len)?;
             let still_suits = self.codes.len() * lesson.contents <= (lesson.codes + lesson.codes / 8) * len;
             if still_suits || !lessons.patience.tries() {
@@ -178,6 +189,7 @@ impl FsstEncoder {
             }
             before = Some(self.codes.len());
         }
+        check_memory(TRAINING_BYTES)?;
         let compressor = Compressor::train(contents);
         self.compress(&compressor, contents, len)?;
         let codes = self.codes.len();
