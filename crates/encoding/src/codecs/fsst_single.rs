@@ -33,7 +33,7 @@ impl FsstReader {
             first_code = integers::get(&mut cursor, row.count.div_ceil(CHECKPOINT_ROWS), checkpoint, scratch)? as usize;
         }
         let kind = integers::get(&mut cursor, row.count, row.index, scratch)?;
-        integers::decode_list(&mut cursor, row.count, &mut self.lens, scratch)?;
+        integers::decode_range(&mut cursor, row.count, first_row..=row.index, &mut self.lens, scratch)?;
 
         let earlier = (first_row..row.index).filter(|index| !is_set(row.nulls, *index));
         let skipped = earlier.fold(0i64, |sum, index| sum.wrapping_add(self.lens[index]));

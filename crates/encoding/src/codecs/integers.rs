@@ -5,6 +5,7 @@ use super::frame::{self, Frame, unzigzag, zigzag};
 use crate::bytes::{Cursor, put_varint, reserve};
 use crate::{EncodingError, Result};
 use orochi_simd::kernel;
+use std::ops::RangeInclusive;
 
 const WHAT: &str = "integers";
 
@@ -251,7 +252,12 @@ pub(crate) fn get(cursor: &mut Cursor<'_>, count: usize, index: usize, scratch: 
             }
             frame::get(&mut entries, entry_count, code)
         }
-        // Differences and runs depend on all earlier values.
+        RUNS => {
+            let mut value = [0];
+            get_from_runs(cursor, count, index, &mut value, scratch)?;
+            Ok(value[0])
+        }
+        // Differences depend on all earlier values.
         _ => {
             let mut values = std::mem::take(&mut scratch.distinct);
             decode_list(&mut whole, count, &mut values, scratch)?;
@@ -262,12 +268,62 @@ pub(crate) fn get(cursor: &mut Cursor<'_>, count: usize, index: usize, scratch: 
     }
 }
 
+/// Like [`decode_list`], but only the values in `wanted` need be right afterwards.
+pub(crate) fn decode_range(
+    cursor: &mut Cursor<'_>,
+    count: usize,
+    wanted: RangeInclusive<usize>,
+    list: &mut Vec<i64>,
+    scratch: &mut IntegerScratch,
+) -> Result<()> {
+    if cursor.fork().u8()? != RUNS {
+        return decode_list(cursor, count, list, scratch);
+    }
+    cursor.u8()?;
+    reserve(list, count.saturating_sub(list.len()))?;
+    list.resize(count, 0);
+    get_from_runs(cursor, count, *wanted.start(), &mut list[wanted], scratch)
+}
+
+/// Steps over runs of `count` values, and fills `out` with those from `first` on.
+fn get_from_runs(
+    cursor: &mut Cursor<'_>,
+    count: usize,
+    first: usize,
+    out: &mut [i64],
+    scratch: &mut IntegerScratch,
+) -> Result<()> {
+    let run_count = read_count(cursor, count)?;
+    let heads = cursor.fork();
+    frame::get(cursor, run_count, 0)?;
+    let lengths = &mut scratch.second;
+    reserve(lengths, run_count.saturating_sub(lengths.len()))?;
+    lengths.resize(run_count, 0);
+    frame::decode(cursor, lengths)?;
+
+    let mut end = 0usize;
+    let mut filled = 0;
+    for (run, length) in lengths.iter().enumerate() {
+        // Lengths are stored minus one.
+        end = end.saturating_add(*length as usize).saturating_add(1);
+        if end > first {
+            let until = out.len().min(end - first);
+            out[filled..until].fill(frame::get(&mut heads.fork(), run_count, run)?);
+            filled = until;
+            if filled == out.len() {
+                return Ok(());
+            }
+        }
+    }
+    Err(EncodingError::inconsistent(WHAT, "runs do not cover the vector"))
+}
+
 fn read_count(cursor: &mut Cursor<'_>, limit: usize) -> Result<usize> {
     let count = usize::try_from(cursor.varint()?).ok().filter(|count| (1..=limit).contains(count));
     count.ok_or(EncodingError::inconsistent(WHAT, "list length is out of range"))
 }
 
-/// A count of at most `limit`, and a buffer with room for as many.
+/// Reads a count of at most `limit`, and a frame of as many values.
 fn read_list<'a>(cursor: &mut Cursor<'_>, limit: usize, list: &'a mut Vec<i64>) -> Result<&'a mut [i64]> {
     let count = read_count(cursor, limit)?;
     list.clear();
