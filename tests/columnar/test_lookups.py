@@ -68,6 +68,26 @@ def test_single_values(server, database, compression):
     session.close()
 
 
+@pytest.mark.slow
+def test_single_values_on_a_standby_and_after_a_crash(make_server, copies):
+    primary = make_server(config={"wal_level": "replica", "orochi.mover_naptime_ms": 50})
+    primary.query("CREATE EXTENSION orochi")
+    standby = primary.replica()
+    copies.append(standby)
+    chosen = random.Random(settings.SEED)
+    create(primary.connect(), "zstd")
+    reader = standby.connect()
+    for turn in range(3):
+        writer = primary.connect()
+        same(writer, f"UPDATE {{}} SET code = note WHERE id % 4 = {turn}")
+        same(writer, f"DELETE FROM {{}} WHERE id % 17 = {turn}")
+        primary.wait_for_replay(standby)
+        check_lookups(reader, chosen)
+        ok(writer, "BEGIN; UPDATE c_t SET code = 'lost' WHERE id % 2 = 0")
+        primary.crash()
+        check_lookups(primary.start().connect(), chosen)
+
+
 def test_a_wide_value_is_read_alone(server, database):
     session = server.connect(database, options={"enable_seqscan": "off"})
     create(session, "zstd")

@@ -230,6 +230,26 @@ def test_json_subcolumns_wait_for_finalization(postgres_15):
 
 
 @pytest.mark.slow
+def test_seekable_encodings_wait_for_finalization(postgres_15):
+    with release.restored(postgres_15, "0.5.0") as (cluster, _):
+        first = cluster.connect(1)
+
+        def string_encodings(table):
+            ok(first, f"""SET orochi.compression = none;
+                CREATE TABLE {table} USING columnar AS SELECT 'code ' || md5(i::text) AS code FROM generate_series(1, 4000) i""")
+            assert ok(first, f"SELECT count(*) FROM {table} WHERE code = 'code ' || md5('3000')") == [("1",)]
+            return str(ok(first, f"SELECT encodings FROM orochi.columnar_stats('{table}')"))
+
+        for session in (first, cluster.connect(2), cluster.servers[0].connect("single")):
+            ok(session, "ALTER EXTENSION orochi UPDATE")
+        cluster.servers[3].query("ALTER EXTENSION orochi UPDATE")
+        early = string_encodings("early_codes")
+        assert "fsst" in early and "seekable" not in early
+        finalize(first)
+        assert "seekable-fsst" in string_encodings("late_codes")
+
+
+@pytest.mark.slow
 def test_update_moves_parts_that_set_schema_left_behind(postgres_15):
     with release.restored(postgres_15, "0.3.0") as (cluster, _):
         first, second, single = cluster.connect(1), cluster.connect(2), cluster.servers[0].connect("single")
