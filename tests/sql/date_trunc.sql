@@ -7,7 +7,7 @@ INSERT INTO m SELECT g, timestamptz '2006-10-27 00:00:00+00' + g * interval '97 
 INSERT INTO m SELECT 10000 + g, timestamptz '1900-01-01 00:00:00+00' + g * 7919 % 6007 * interval '19 days 5 hours 7 seconds', timestamp '1900-01-01' + g * 7919 % 6007 * interval '19 days 5 hours', 'month'
   FROM generate_series(1, 6000) g;
 INSERT INTO m VALUES (20001, 'infinity', 'infinity', 'day'), (20002, '-infinity', '-infinity', 'day'), (20003, NULL, NULL, 'day'), (20004, '294276-12-31 23:59:59+00', '294276-12-31 23:59:59', 'hour'),
-  (20005, '4713-01-01 00:00:00+00 BC', '4713-01-01 00:00:00 BC', 'hour'), (20006, '0001-01-01 00:00:00+00 BC', '0001-01-01 BC', 'century'), (20007, now(), now(), NULL);
+  (20005, '4713-01-01 00:00:00+00 BC', '4713-01-01 00:00:00 BC', 'hour'), (20006, '0001-01-01 00:00:00+00 BC', '0001-01-01 BC', 'century'), (20007, '2026-03-04 10:59:58+00', '2026-03-04 10:59:58', NULL);
 -- Clocks in St. John's were set back at a minute past midnight, those of Lord Howe go by half an hour, those of Apia left a day out.
 SET timezone = 'America/St_Johns';
 SELECT unit, date_trunc(unit, z), count(*), min(id), max(id) FROM m WHERE id < 20000 GROUP BY 1, 2;
