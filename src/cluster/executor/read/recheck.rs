@@ -10,8 +10,8 @@ use super::row_locks;
 use crate::cluster::transaction::snapshot::DistributedSnapshot;
 use crate::execution::custom_node::{self};
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Executor, Slot, pass_through};
-use crate::pg::node::field;
-use crate::pg::pg_sys::{self, CustomScanState, LockRowsState, TupleTableSlot};
+use crate::pg::node::{Command, PlanView, Ref, field};
+use crate::pg::pg_sys::{self, CustomScanState, JoinType, LockRowsState, Plan, TupleTableSlot};
 use pgrx::pg_guard;
 use std::rc::Rc;
 
@@ -20,6 +20,33 @@ custom_node::row_node!(lazy c"ClusterRecheck", State, ReScanCustomScan: rescan);
 pub struct State {
     /// The child.
     lock_rows: *mut LockRowsState,
+}
+
+/// Whether this is a recheck for a MERGE that needs the one source row which its target was joined with.
+///
+/// A DistributedScan returns all its rows instead, and PostgreSQL looks only at the join's first result. An outer join may begin with
+/// an unmatched source row, and the target would then count as not matched.
+pub fn needs_source_row(executor: Executor) -> bool {
+    let (Some(recheck), Some(statement)) = (field!(executor.es_epq_active), executor.statement()) else { return false };
+    let may_be_in_cte = statement.hasModifyingCTE && pg_sys::PG_VERSION_NUM >= 170_000;
+    if statement.command() != Command::Merge && !may_be_in_cte {
+        return false;
+    }
+    let mut plans = std::iter::successors(field!(recheck.plan), |plan| field!(plan.lefttree));
+    plans.find_map(may_begin_unmatched).unwrap_or(false)
+}
+
+/// `None` unless the plan is a join.
+fn may_begin_unmatched(plan: Ref<Plan>) -> Option<bool> {
+    let kind = match plan.view() {
+        // It returns its unmatched rows last.
+        PlanView::HashJoin(hash) if hash.join.jointype == JoinType::JOIN_RIGHT => return Some(false),
+        PlanView::HashJoin(hash) => hash.join.jointype,
+        PlanView::MergeJoin(merge) => merge.join.jointype,
+        PlanView::NestLoop(nested) => nested.join.jointype,
+        _ => return None,
+    };
+    Some(matches!(kind, JoinType::JOIN_LEFT | JoinType::JOIN_RIGHT | JoinType::JOIN_FULL))
 }
 
 /// The ClusterLock whose current row is being rechecked. Invariant: it outlives the recheck's plan, and does not run while that does.

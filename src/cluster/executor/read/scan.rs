@@ -13,7 +13,7 @@ use super::fetch::Fetcher;
 use super::inputs::Inputs;
 use super::lookup_cache::LookupCache;
 use super::merge::Merge;
-use super::recheck::Source;
+use super::recheck::{Source, needs_source_row};
 use super::remote_explain::{property, show};
 use super::remote_row;
 use super::rows::RowBuffer;
@@ -143,6 +143,9 @@ unsafe extern "C-unwind" fn execute(node: *mut CustomScanState) -> *mut TupleTab
                 refuse_recheck();
             }
             return scan.scan_slot().clear().raw();
+        }
+        if needs_source_row(scan.executor()) {
+            refuse_recheck();
         }
         custom_node::computed_row(node, next_remote_row)
     }
