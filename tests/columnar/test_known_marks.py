@@ -89,7 +89,55 @@ def test_every_snapshot_counts_what_it_sees(sessions):
                 del kept[keeper]
 
 
+@pytest.mark.xfail(raises=AssertionError, strict=True, reason="each scan reads bulk tombstones, whose keys name only one of their rows")
 def test_marks_are_read_once(make_server):
+    """Until there are others. The mover is off, for it puts marks into the stripes' delete bitmaps."""
+    server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off"})
+    server.query("CREATE EXTENSION orochi")
+    writer, reader = server.connect(), server.connect()
+    ok(writer, f"CREATE TABLE c_t USING columnar AS SELECT g AS id FROM generate_series(1, {ROWS}) g")
+    ok(reader, "SET max_parallel_workers_per_gather = 0")
+    # The first look reads metadata as well.
+    blocks(reader, SUM)
+    few = blocks(reader, SUM)
+    ok(writer, "DELETE FROM c_t WHERE id % 3 = 0")
+    first = blocks(reader, SUM)
+    # The look before wrote down which transactions have committed; this one remembers.
+    blocks(reader, SUM)
+    assert blocks(reader, SUM) <= few + 5 < first
+    ok(writer, "DELETE FROM c_t WHERE id = 20000")
+    assert blocks(reader, SUM) > few + 5
+    assert ok(reader, "SELECT count(*) FROM c_t") == [(str(ROWS - ROWS // 3 - 1),)]
+
+
+@pytest.mark.slow
+@pytest.mark.xfail(raises=AssertionError, strict=True, reason="each scan reads bulk tombstones, and the index entries of single ones")
+def test_workers_are_told_the_marks(make_server):
+    """Those that their leader remembers, without reading them again."""
+    server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off"})
+    server.query("CREATE EXTENSION orochi")
+    session = server.connect()
+    ok(session, f"CREATE TABLE c_t USING columnar AS SELECT g AS id FROM generate_series(1, {ROWS}) g")
+    # One worker is started: of several it is chance how many find something to do, and read the catalog for it.
+    configure(session, {**PARALLEL, "parallel_leader_participation": "off", "max_parallel_workers_per_gather": 2, "max_parallel_workers": 1})
+
+    def least():
+        return min(blocks(session, SUM) for _ in range(6))
+
+    few = least()
+    # Small statements, which leave a tombstone for each row.
+    ok(session, "DO 'BEGIN FOR i IN 0..39 LOOP DELETE FROM c_t WHERE id % 3 = 0 AND id BETWEEN i * 300 AND i * 300 + 299; END LOOP; END'")
+    ok(session, "DELETE FROM c_t WHERE id % 3 = 0")
+    # The leader remembers nothing yet.
+    many = least()
+    ok(session, "SET max_parallel_workers_per_gather = 0")
+    blocks(session, SUM)
+    ok(session, "SET max_parallel_workers_per_gather = 2")
+    assert least() <= few + 5 < many
+    assert ok(session, "SELECT count(*) FROM c_t") == [(str(ROWS - ROWS // 3),)]
+
+
+def test_single_tombstones_are_read_once(make_server):
     """Later scans read only their index entries. The mover is off, for it puts marks into the stripes' delete bitmaps."""
     server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off"})
     server.query("CREATE EXTENSION orochi")
@@ -111,7 +159,7 @@ def test_marks_are_read_once(make_server):
 
 
 @pytest.mark.slow
-def test_workers_are_told_the_marks(make_server):
+def test_workers_are_told_the_single_tombstones(make_server):
     """Those that their leader remembers, without reading them again."""
     server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off"})
     server.query("CREATE EXTENSION orochi")
