@@ -5,6 +5,7 @@ mod audit;
 mod clients;
 mod cluster;
 mod columnar;
+mod columnstore;
 mod datasets;
 mod execution;
 mod functions;
@@ -50,6 +51,7 @@ pub extern "C-unwind" fn _PG_init() {
     columnar::btree::CAN_PACK
         .get_or_init(|| || cluster::metadata::map::cluster_version() >= cluster::metadata::map::Version::V3);
     columnar::init();
+    columnstore::init();
     workers::init();
     audit::init();
     execution::init();
@@ -73,6 +75,7 @@ fn define_settings() {
     clients::settings::init();
     cluster::metadata::settings::init();
     columnar::settings::init();
+    columnstore::settings::init();
     execution::settings::init();
     hypertable::settings::init();
     jobs::settings::init();

@@ -167,7 +167,7 @@ impl Source {
     }
 }
 
-/// Whether a plan has a leaf of PostgreSQL. Columnar and remote scans return no TOAST pointers.
+/// Whether a plan has a leaf of PostgreSQL. The batches of custom scans have no TOAST pointers.
 pub fn reads_rows(plan: Ref<Plan>) -> bool {
     stack::check_depth();
     let mut children = plan.children().peekable();

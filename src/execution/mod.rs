@@ -46,13 +46,13 @@ pub mod vector_top_n;
 pub mod vector_unnest;
 pub mod vector_window;
 
-pub use columnar_scan::{fetches, planning};
+pub use columnar_scan::{fetches, heap_planning, planning};
 
 /// Registers the nodes, in every process that plans or runs queries.
 pub fn init() {
     crate::pg::server::shmem::register(&memory::AREA);
     crate::monitor::metrics::register(memory::measure);
-    columnar_scan::node::register();
+    columnar_scan::node::register_all();
     packed_scan::node::register();
     vector_unnest::register();
     vector_aggregate::register();

@@ -25,6 +25,8 @@ pub enum SimdLevel {
 /// Lower it for benchmarks, or on CPUs that throttle under wide SIMD instructions.
 static SIMD_LEVEL: GucSetting<SimdLevel> = GucSetting::<SimdLevel>::new(SimdLevel::Auto);
 static ENABLE_COLUMNAR_SCAN: GucSetting<bool> = GucSetting::<bool>::new(true);
+/// Off, because loading the library must not change an application's plans.
+static ENABLE_HEAP_SCAN: GucSetting<bool> = GucSetting::<bool>::new(false);
 static ENABLE_VECTORIZED_EXECUTION: GucSetting<bool> = GucSetting::<bool>::new(true);
 static ENABLE_PARALLEL_QUERY: GucSetting<bool> = GucSetting::<bool>::new(true);
 /// Vectorized scans rarely saturate more CPUs. `max_parallel_workers_per_gather` (default 2) is usually the tighter limit.
@@ -39,9 +41,18 @@ pub fn init() {
         text(
             c"orochi.enable_columnar_scan",
             c"Enables the planner's use of columnar scans.",
-            c"When off, columnar tables are read row by row.",
+            c"When off, columnar tables are read row by row, and columnstore indexes are not used.",
         ),
         &ENABLE_COLUMNAR_SCAN,
+        GucContext::Userset,
+    );
+    boolean(
+        text(
+            c"orochi.enable_heap_scan",
+            c"Enables vectorized scans of heap tables in all queries.",
+            c"When off, only queries on columnar tables, hypertables or tables with a columnstore index use them.",
+        ),
+        &ENABLE_HEAP_SCAN,
         GucContext::Userset,
     );
     boolean(
@@ -96,6 +107,12 @@ extern "C-unwind" fn assign_simd_level(value: i32, _extra: *mut c_void) {
 /// `orochi.enable_columnar_scan`.
 pub fn enable_columnar_scan() -> bool {
     ENABLE_COLUMNAR_SCAN.get()
+}
+
+/// `orochi.enable_heap_scan`.
+#[inline]
+pub fn enable_heap_scan() -> bool {
+    ENABLE_HEAP_SCAN.get()
 }
 
 /// `orochi.enable_vectorized_execution`.

@@ -41,6 +41,12 @@ fn cost(root: Planner, path: Ref<Path>, fetched_rows: impl Fn(NodeRef) -> f64) -
     pages.fold(0.0, f64::max) * costs::random_page_cost()
 }
 
+/// Whether a column has enough out-of-line values that fetching them all would cost more than scanning its table.
+pub fn is_often_toasted(root: Planner, column: NodeRef) -> bool {
+    const MIN_PAGES_PER_ROW: f64 = 0.01;
+    pages_per_row(root, column).is_some_and(|pages| pages > MIN_PAGES_PER_ROW)
+}
+
 fn uses(expression: NodeRef, column: NodeRef) -> bool {
     let identity = |node: NodeRef| node.without_relabeling().as_var().map(|var| (var.varno, var.varattno));
     expression.contains(&mut |node| identity(node) == identity(column))

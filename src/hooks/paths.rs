@@ -3,6 +3,7 @@
 use super::PREVIOUS;
 use crate::columnar::am;
 use crate::columnar::stripe::summaries;
+use crate::execution::heap_planning;
 use crate::hypertable::scans;
 use crate::pg::catalog::{RelKind, unsharded};
 use crate::pg::ffi::unguarded;
@@ -43,6 +44,10 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
             reserve::require();
             plan_columnar_scan(root, rel, index, entry);
         } else {
+            if heap_planning::may_concern() && (*entry).rtekind == RTEKind::RTE_RELATION && !(*entry).inh {
+                reserve::require();
+                heap_planning::set_paths(root, rel);
+            }
             if (*entry).inh && !(*rel).partial_pathlist.is_null() && execution::planning::has_scans() {
                 reserve::require();
                 limit_workers(root, rel);
@@ -251,7 +256,12 @@ pub unsafe extern "C-unwind" fn get_relation_info(
             reserve::require();
             crate::hypertable::stale_plans::record_chunks(root, relation, is_parent);
         }
-        if !entry().securityQuals.is_null() && (is_parent || uses_columnar(relation)) {
+        let is_columnar = !is_parent && uses_columnar(relation);
+        let is_analytical = is_columnar || heap_planning::has_index(Ref::of(rel));
+        if is_analytical {
+            heap_planning::note_analytical_table();
+        }
+        if !entry().securityQuals.is_null() && (is_parent || is_analytical) {
             reserve::require();
             execution::columnar_scan::alternatives::hash_policies(root, rel);
         }
@@ -264,7 +274,7 @@ pub unsafe extern "C-unwind" fn get_relation_info(
             crate::hypertable::now::add_constants(root, rel);
             scans::ordered::consider(root, rel);
         }
-        if !is_parent && (*rel).reloptkind == RelOptKind::RELOPT_OTHER_MEMBER_REL && uses_columnar(relation) {
+        if is_columnar && (*rel).reloptkind == RelOptKind::RELOPT_OTHER_MEMBER_REL {
             reserve::require();
             scans::groups::consider(root, rel);
         }

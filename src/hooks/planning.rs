@@ -20,7 +20,7 @@ use crate::cluster::transaction::snapshot;
 use crate::columnar::stripe::summaries;
 use crate::execution::planning::{has_scans, json_scans, note_scans};
 use crate::execution::settings::enable_vectorized_execution;
-use crate::execution::{field_pushdown, jit, packed_scan};
+use crate::execution::{field_pushdown, heap_planning, jit, packed_scan};
 use crate::functions::gapfill;
 use crate::hypertable::scans::{self, Allowed};
 use crate::hypertable::{continuous, guard, now, stale_plans};
@@ -229,6 +229,7 @@ impl Call {
         decorrelation::plan_as(None);
         // Planning may evaluate functions whose queries are planned meanwhile.
         let outer_has_scans = note_scans(false);
+        let outer_statement = heap_planning::begin_statement(self.is_cursor());
         // SAFETY: the query is copied before planning consumes it.
         unsafe {
             let copy = self.run_if(!is_simple && decorrelation::may_have(query), || {
@@ -242,6 +243,7 @@ impl Call {
                 plan = alternatives::cheapest(plan_alternative, copy, plan, text, options, parameters);
             }
             note_scans(outer_has_scans);
+            heap_planning::end_statement(outer_statement);
             plan
         }
     }

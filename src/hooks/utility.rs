@@ -29,7 +29,7 @@ use crate::pg::pg_sys::{
 };
 use crate::pg::server::{extension_script, owner_code};
 use crate::pg::transaction::state;
-use crate::{ann, clients, columnar, parquet, timescale, workers};
+use crate::{ann, clients, columnar, columnstore, parquet, timescale, workers};
 use pgrx::pg_guard;
 
 #[pg_guard]
@@ -223,6 +223,10 @@ impl Call {
         if needs_preparation(statement.tag()) {
             self.require_reserve();
             before_utility(statement);
+        }
+        if columnstore::statements::may_concern(statement.node()) && !self.is_subcommand() && !is_here() {
+            self.require_reserve();
+            columnstore::statements::before(statement.node());
         }
         let Some(copy) = copy else { return };
         // SAFETY: `copy` is the hook's statement, checked to be a COPY.

@@ -62,6 +62,7 @@ pub unsafe extern "C-unwind" fn record_chunks(root: *mut pg_sys::PlannerInfo, ta
     if partition::range_column(open.rel()).is_none() || !parts::has_parts(table) && parts::table_of(table).is_none() {
         return;
     }
+    crate::execution::heap_planning::note_analytical_table();
     // SAFETY: `get_relation_info` has entered an expanded table in the planner's directory, whose descriptor has `nparts` OIDs.
     unsafe {
         let global = (*root).glob;

@@ -21,7 +21,7 @@ mod rewrite;
 mod shrink_index;
 mod sql;
 mod sweep;
-mod throttle;
+pub mod throttle;
 mod transfer;
 
 use super::store::key::RowNumber;

@@ -4,6 +4,7 @@ mod gap;
 mod order;
 mod parts;
 mod row_store;
+mod single_stripe;
 mod slices;
 
 use super::reader::{JsonField, RowReader};
@@ -30,6 +31,7 @@ use gap::Gap;
 pub use order::ReadOrder;
 use parts::TidCursor;
 pub use parts::{Part, RowSink};
+pub use single_stripe::StripeScan;
 use slices::Slice;
 
 /// Minimum number of virtual blocks in a row store unit.
@@ -135,6 +137,9 @@ pub trait Filter {
     /// Counts read and skipped vectors.
     fn note_vectors(&mut self, _read: u64, _skipped: u64) {}
 
+    /// Counts the blocks of a heap by the source of their rows.
+    fn note_blocks(&mut self, _from_stripes: u64, _from_heap: u64) {}
+
     /// Removes the vectors in which no row can match, and may reorder the others.
     fn narrow_vectors(
         &mut self,
@@ -197,6 +202,10 @@ impl Filter for Box<dyn Filter> {
 
     fn note_vectors(&mut self, read: u64, skipped: u64) {
         (**self).note_vectors(read, skipped);
+    }
+
+    fn note_blocks(&mut self, from_stripes: u64, from_heap: u64) {
+        (**self).note_blocks(from_stripes, from_heap);
     }
 
     fn narrow(&mut self, store: &Store, reader: &mut RowReader, rows: &mut Selection) -> Result<bool, OrochiError> {

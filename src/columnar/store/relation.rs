@@ -21,10 +21,12 @@ thread_local! {
     static TUPLE: RefCell<TupleBuffer> = RefCell::new(TupleBuffer::default());
 }
 
-/// The storage relation and its indexes, open.
+/// The relation that holds a table's stripes, open: the storage relation of a columnar table with its indexes, or the columnstore
+/// index of a heap. The latter has no tuples, and serves only the readers of an open stripe.
 pub struct Store<'r> {
     indexes: OnceCell<Vec<OpenRel>>,
     lock: LockMode,
+    is_index: bool,
     /// Empty after [`Self::release`].
     storage: OnceCell<OpenRel>,
     /// The storage relation's file, to which the TIDs of readers refer.
@@ -94,6 +96,19 @@ impl<'r> Store<'r> {
         Some(Self::of(table, OpenRel::again(table.storage_relation())?, LockMode::RowExclusive))
     }
 
+    /// For a columnstore index of the table. It stays locked until the transaction ends.
+    pub fn of_index(table: Rel<'r>, index: OpenRel) -> Self {
+        let mut store = Self::of(table, index, LockMode::AccessShare);
+        store.is_index = true;
+        store.unlocks_early = false;
+        store
+    }
+
+    #[inline]
+    pub fn is_index(&self) -> bool {
+        self.is_index
+    }
+
     fn open_with(table: Rel<'r>, lock: LockMode) -> Option<Self> {
         let oid = table.storage_relation().valid()?;
         Some(Self::of(table, OpenRel::part(oid, lock), lock)).inspect(|store| _ = store.indexes())
@@ -104,6 +119,7 @@ impl<'r> Store<'r> {
         Self {
             indexes: OnceCell::new(),
             lock,
+            is_index: false,
             file: storage.rel().file(),
             storage: storage.into(),
             unlocks_early: lock == LockMode::AccessShare && table.is_partition(),

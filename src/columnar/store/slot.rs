@@ -7,6 +7,7 @@ pub use methods::{UNREADABLE_BLOCK, ops, ops_requests, request_ops};
 use super::key::RowNumber;
 use super::{Store, tid};
 use crate::pg::Rel;
+use crate::pg::access::tid::Tid;
 use crate::pg::executor::owned_values::OwnedValues;
 use crate::pg::executor::values::PallocTuple;
 use crate::pg::executor::{Slot, SlotKind};
@@ -162,6 +163,29 @@ impl ColumnarSlot {
         heap.base.tts_flags &= !(pg_sys::TTS_FLAG_EMPTY as u16);
         heap.base.tts_flags |= pg_sys::TTS_FLAG_SHOULDFREE as u16;
         (heap.base.tts_tid, heap.base.tts_tableOid) = (header.t_self, header.t_tableOid);
+    }
+
+    /// Stores a heap tuple without copying it.
+    ///
+    /// # Safety
+    /// `bytes` must be a maximally aligned tuple of the table, and stay unchanged for as long as the slot is read.
+    pub unsafe fn store_borrowed(self, bytes: &[u8], tid: Tid, table: Oid) {
+        begin_virtual(self.slot());
+        // SAFETY: the slot owns nothing, and its fields are set as by `ExecStoreHeapTuple`. Nothing writes through the pointer.
+        let data = unsafe { &mut *self.data() };
+        data.has_system = false;
+        let heap = &mut data.base;
+        heap.tupdata = pg_sys::HeapTupleData {
+            t_len: bytes.len() as u32,
+            t_self: tid.raw(),
+            t_tableOid: table,
+            t_data: bytes.as_ptr().cast_mut().cast(),
+        };
+        heap.tuple = &raw mut heap.tupdata;
+        heap.off = 0;
+        heap.base.tts_nvalid = 0;
+        heap.base.tts_flags &= !(pg_sys::TTS_FLAG_EMPTY as u16);
+        (heap.base.tts_tid, heap.base.tts_tableOid) = (tid.raw(), table);
     }
 
     /// Stores a reference to a scan's row, which is read only if the slot is copied. ANALYZE merely counts most rows.

@@ -152,7 +152,8 @@ impl BlobSource<'_> {
     pub fn blocks(&self, offset: u64, len: usize) -> impl Iterator<Item = u32> {
         let piece = |offset: u64| (offset / PIECE as u64) as u32;
         let end = if len == 0 { piece(offset) } else { piece(offset.saturating_add(len as u64 - 1)).saturating_add(1) };
-        (piece(offset)..end).filter_map(|piece| self.pieces.block(piece))
+        let in_extent = self.pieces.extent.into_iter().flat_map(move |extent| extent.blocks(offset, len));
+        in_extent.chain((piece(offset)..end).filter_map(|piece| self.pieces.block(piece)))
     }
 }
 
@@ -199,6 +200,9 @@ impl ByteSource for BlobSource<'_> {
         let mut reading = Reading { offset, end, into: into.prepare(len)? };
         if len == 0 {
             return Ok(());
+        }
+        if let Some(extent) = self.pieces.extent {
+            return extent.read(self.store.relation(), offset, reading.into);
         }
         let mut next = (offset / PIECE as u64) as u32;
         let last = ((end - 1) / PIECE as u64) as u32;

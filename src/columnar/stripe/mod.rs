@@ -6,6 +6,7 @@ pub mod codes;
 pub mod cold;
 pub(super) mod column_scan;
 pub mod columns;
+pub mod extent;
 pub(super) mod idle;
 pub(super) mod live_rows;
 pub(super) mod parity;
@@ -32,6 +33,7 @@ use crate::pg::transaction::snapshot::{Kind, LatestMvcc, Snap};
 use blob::{BlobSource, ReadError};
 use cache::{Entry, Located, Part};
 use cold::usage::Usage;
+use extent::Extent;
 use orochi_encoding::{
     AlignedBuf, BlobRef, ByteSource, ColdRef, ColumnDirectory, ColumnStatistics, Decoder, DeleteBitmap, Finished,
     Footer, MAX_VECTOR_BYTES, MAX_VECTOR_ROWS, Permutation, Position, RowBlock, Selection, StripeMeta, StripeSummary,
@@ -173,7 +175,7 @@ pub fn open_described(store: &Store, described: StripeDescriptor) -> Result<Rc<O
     let file = store.relation().file();
     let StripeDescriptor { meta, xmin, .. } = described;
     let stripe_error = |error| read_error(store, &meta, "", error);
-    let footer = footer(store, file, &meta).map_err(stripe_error)?;
+    let footer = footer(store, file, &meta, || Pieces::new(meta.blob)).map_err(stripe_error)?;
     let deleted =
         meta.deleted.map(|blob| delete_bitmap(store, file, blob, meta.row_count)).transpose().map_err(stripe_error)?;
     Ok(Rc::new(OpenStripe {
@@ -194,19 +196,44 @@ pub fn open_surveyed(store: &Store, meta: StripeMeta, pieces: Pieces) -> Result<
     Ok(Rc::new(OpenStripe { meta, xmin: Xid::FROZEN, file, footer, deleted: None, directories, usage }))
 }
 
+/// Opens a stripe of a columnstore index. Readers skip the `hidden` rows like deleted ones.
+pub fn open_in_index(
+    store: &Store,
+    meta: StripeMeta,
+    extent: Extent,
+    hidden: Option<DeleteBitmap>,
+) -> Result<Rc<OpenStripe>, OrochiError> {
+    let file = store.relation().file();
+    let pieces = || Pieces::in_extent(meta.blob, extent);
+    let footer = footer(store, file, &meta, pieces).map_err(|error| read_error(store, &meta, "", error))?;
+    let (deleted, (directories, usage)) = (hidden.map(Rc::new), Default::default());
+    Ok(Rc::new(OpenStripe { meta, xmin: Xid::FROZEN, file, footer, deleted, directories, usage }))
+}
+
 /// The error for a part of a stripe. Damaged objects have their own health check.
 pub fn read_error(store: &Store, meta: &StripeMeta, part: &str, error: ReadError) -> OrochiError {
     let is_local = meta.cold.is_none() || matches!(error, ReadError::Missing { .. });
     let error = error.at(&store.table().name(), &format!("stripe {}{part}", meta.stripe_id));
-    if is_local { damage::recorded(store, error) } else { error }
+    match error {
+        OrochiError::Corrupted { what, .. } if store.is_index() => {
+            extent::corrupted(store.relation(), &format!("damage in {what}"))
+        }
+        error if is_local => damage::recorded(store, error),
+        error => error,
+    }
 }
 
-fn footer(store: &Store, file: FileId, meta: &StripeMeta) -> Result<Rc<Located>, ReadError> {
+fn footer(
+    store: &Store,
+    file: FileId,
+    meta: &StripeMeta,
+    pieces: impl FnOnce() -> Pieces,
+) -> Result<Rc<Located>, ReadError> {
     if let Some(Entry::Footer(found)) = cache::get(file, meta.blob.id, Part::Footer) {
         meta.check_footer(&found.footer)?;
         return Ok(found);
     }
-    let found = load_footer(store, meta, Pieces::new(meta.blob))?;
+    let found = load_footer(store, meta, pieces())?;
     cache::put(file, meta.blob.id, Part::Footer, Entry::Footer(found.clone()));
     Ok(found)
 }

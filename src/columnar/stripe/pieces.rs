@@ -1,6 +1,7 @@
 //! Locates the pieces of a blob.
 
 use super::blob;
+use super::extent::Extent;
 use crate::columnar::store::key::{Item, ranges};
 use crate::columnar::store::{Store, Stored};
 use crate::pg::access::page::Page;
@@ -29,6 +30,8 @@ pub struct Pieces {
     pub is_final: bool,
     /// The contents of the only missing piece, rebuilt from the parity.
     pub rebuilt: Option<Vec<u8>>,
+    /// Set for a blob in an index, which has no pieces to look for.
+    pub extent: Option<Extent>,
 }
 
 impl Pieces {
@@ -41,7 +44,12 @@ impl Pieces {
             missed: Cell::default(),
             is_final: false,
             rebuilt: None,
+            extent: None,
         }
+    }
+
+    pub fn in_extent(blob: BlobRef, extent: Extent) -> Self {
+        Self { extent: Some(extent), ..Self::new(blob) }
     }
 
     /// The pieces that a scan of all pages has found. A missing one has an invalid TID.

@@ -80,6 +80,9 @@ fn recall(stripe: &OpenStripe, snapshot: Snap) -> Option<Rc<TombstoneSet>> {
 
 /// A set with those live rows of the stripe whose tombstones the snapshot sees. It may also have other deleted rows.
 pub fn of_stripe(store: &Store, stripe: &OpenStripe, snapshot: Snap) -> Result<Rc<TombstoneSet>, OrochiError> {
+    if store.is_index() {
+        return Ok(Rc::default());
+    }
     // A serializable transaction must also visit the tombstones that it does not see.
     let Some(mut pages) = page::Reader::new(store.relation(), snapshot).filter(|_| !compat::snapshots_expire()) else {
         return Ok(Rc::new(TombstoneSet::of_stripe(store, &stripe.meta, snapshot)));

@@ -11,7 +11,7 @@ use crate::columnar::write::options::Options;
 use crate::pg::Rel;
 use crate::pg::pg_sys::Datum;
 use crate::pg::server::process::{yield_cpu, yield_cpu_at};
-use orochi_encoding::{EncodingError, Finished, Limits, Result, StripeWriter};
+use orochi_encoding::{ColumnType, EncodingError, Finished, Limits, Result, StripeWriter};
 use std::sync::OnceLock;
 
 /// Tells whether all servers that may read this one's files know subcolumns. Set when the library is loaded.
@@ -38,12 +38,31 @@ impl StripeBuilder {
     /// A builder that stores rows in input order.
     pub fn in_order(table: Rel, options: &Options, limits: Limits) -> Result<Self> {
         let types = columns::column_types(table.descriptor());
-        let writer = StripeWriter::new(&types, options.compression(), limits)?
-            .with_filters(&ordering::filtered(table))
-            .with_subcolumns(&shredded_columns(table))
+        Self::with_types(table, &types, options, limits, &ordering::filtered(table), &shredded_columns(table))
+    }
+
+    /// A builder for some columns of a heap, in input order. The caller passes NULLs for the others, up to the last one in `is_stored`.
+    pub fn for_columns(table: Rel, is_stored: &[bool]) -> Result<Self> {
+        let types = &columns::column_types(table.descriptor())[..is_stored.len()];
+        let mut shredded = shredded_columns(table);
+        shredded.retain(|column| is_stored.get(*column) == Some(&true));
+        Self::with_types(table, types, &Options::default(), Limits::default(), &[], &shredded)
+    }
+
+    fn with_types(
+        table: Rel,
+        types: &[ColumnType],
+        options: &Options,
+        limits: Limits,
+        filtered: &[bool],
+        shredded: &[usize],
+    ) -> Result<Self> {
+        let writer = StripeWriter::new(types, options.compression(), limits)?
+            .with_filters(filtered)
+            .with_subcolumns(shredded)
             .with_seekable_encodings(CAN_SEEK.get().is_some_and(|can_seek| can_seek()))
             .with_pauses(yield_cpu);
-        let values = RowValues::new(table.descriptor(), &types);
+        let values = RowValues::new(table.descriptor(), types);
         Ok(Self { writer, values, sorter: None, limits })
     }
 

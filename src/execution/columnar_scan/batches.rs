@@ -5,6 +5,7 @@ pub(super) mod runs;
 
 use super::node::State;
 use super::runtime_filter::RuntimeFilter;
+use super::source::{self, Source};
 use crate::columnar::read::cursor::{Part, RowSink};
 use crate::columnar::read::scan::TableScan;
 use crate::columnar::store::row_image::{Field, Layout};
@@ -14,10 +15,10 @@ use crate::execution::contexts::Contexts;
 use crate::execution::expression::{
     Compiler, FieldRead, FieldValues, Gatherer, Input, Program, Root, is_native_comparison, plain,
 };
+use crate::pg::access::table_stats;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::Descriptor;
 use crate::pg::node::nodes;
-use crate::pg::pg_sys::TableScanDesc;
 use nearest::{DistanceCall, Pruner, SharedSearch};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind, column_of};
@@ -42,6 +43,8 @@ pub struct Batches {
     overflow: Option<(Selection, Vec<Option<Rc<Column>>>)>,
     /// The part at which the scan stands, if a batch of collapsed runs had to precede it.
     deferred: Option<Part>,
+    /// Whether the last batch comes from a stripe.
+    is_vector: bool,
 }
 
 impl Batches {
@@ -72,6 +75,7 @@ impl Batches {
             pruner,
             overflow: None,
             deferred: None,
+            is_vector: false,
         })
     }
 
@@ -83,18 +87,14 @@ impl Batches {
     }
 
     /// Advances to the next part that the collapser does not absorb.
-    fn next_part(
-        &mut self,
-        scan: &mut TableScan,
-        mut collapser: Option<&mut RunCollapser>,
-    ) -> Result<Part, OrochiError> {
+    fn next_part(&mut self, scan: &Source, mut collapser: Option<&mut RunCollapser>) -> Result<Part, OrochiError> {
         loop {
             let part = self.deferred.take().map_or_else(|| scan.next_part(), Ok)?;
             let (Some(collapser), Part::Vector { rows, len, decided: true }) = (&mut collapser, part) else {
                 return Ok(part);
             };
             let is_whole = rows.count() == len && self.conditions.iter().all(|(_, known)| known.is_some());
-            if !is_whole || !collapser.add(len, |column| scan.part_column(column))? {
+            if !is_whole || !collapser.add(len, |column| scan.vector_column(column))? {
                 return Ok(part);
             }
         }
@@ -118,7 +118,9 @@ impl Batches {
 
 /// The columns of the table, at a part of the scan.
 struct TableInput<'a> {
-    scan: TableScanDesc,
+    scan: &'a Source,
+    /// False for rows of the row store or of a heap.
+    is_vector: bool,
     desc: Descriptor<'static>,
     kinds: &'a [Option<Kind>],
     /// The columns decoded so far. Rows from the row store have all of them.
@@ -140,19 +142,11 @@ impl Input for TableInput<'_> {
         let Some(Some(kind)) = self.kinds.get(number).copied() else {
             return Err(OrochiError::Internal(format!("column {} cannot be vectorized", number + 1)));
         };
-        // SAFETY: the scan is open, and at a vector: batches from the row store have all their columns.
-        let column = match unsafe { TableScan::from_raw(self.scan).part_column(number)? } {
-            Some(vector) => {
-                let compressed = vector.has_compressed();
-                let column = column_of(vector, kind).ok_or_else(|| {
-                    OrochiError::Internal(format!(
-                        "stored type of column {} does not match the column type",
-                        number + 1
-                    ))
-                })?;
-                if compressed { plain(column, &self.rows)? } else { column }
+        let column = match self.scan {
+            Source::Heap(heap) if !self.is_vector => {
+                source::heap_column(heap.borrow_mut().rows(), self.desc, number, kind, &self.rows)?
             }
-            None => self.missing(number, kind)?,
+            _ => self.vector_column(number, kind)?,
         };
         let column = Rc::new(column);
         if let Some(cached) = self.columns.get_mut(number) {
@@ -162,15 +156,23 @@ impl Input for TableInput<'_> {
     }
 
     fn field(&mut self, read: &FieldRead, rows: &Selection) -> Result<FieldValues, OrochiError> {
-        if self.columns[read.field.column].is_some() {
+        if !self.is_vector || self.columns[read.field.column].is_some() {
             return Ok(read.without_subcolumns());
         }
-        // SAFETY: the scan is open, and at a vector: batches from the row store have all their columns.
-        unsafe { TableScan::from_raw(self.scan) }.with_part_reader(|store, reader| read.read(store, reader, rows))
+        self.scan.with_reader(|store, reader| read.read(store, reader, rows))
     }
 }
 
 impl TableInput<'_> {
+    fn vector_column(&self, number: usize, kind: Kind) -> Result<Column, OrochiError> {
+        let Some(vector) = self.scan.vector_column(number)? else { return self.missing(number, kind) };
+        let is_compressed = vector.has_compressed();
+        let column = column_of(vector, kind).ok_or_else(|| {
+            OrochiError::Internal(format!("stored type of column {} does not match the column type", number + 1))
+        })?;
+        if is_compressed { plain(column, &self.rows) } else { Ok(column) }
+    }
+
     /// The value that a column has in stripes which were written before it was added.
     fn missing(&self, number: usize, kind: Kind) -> Result<Column, OrochiError> {
         let Some(value) = self.desc.missing_value(number) else { return Ok(Column::null(kind)) };
@@ -188,10 +190,11 @@ pub fn complete(
     rows: &Selection,
     is_present: &dyn Fn(usize) -> bool,
 ) -> Result<(), OrochiError> {
-    let Some(batches) = &mut state.batches else { return Ok(()) };
+    let source = state.source();
+    let (Some(batches), Some(scan)) = (&mut state.batches, &source) else { return Ok(()) };
     let (columns, len) = std::mem::take(&mut batches.last);
-    let (desc, table) = (state.scan.table_scan(), state.scan.descriptor());
-    let mut input = TableInput { scan: desc, desc: table, kinds: &batches.kinds, columns, len, rows: *rows };
+    let (is_vector, desc) = (batches.is_vector, state.scan.descriptor());
+    let mut input = TableInput { scan, is_vector, desc, kinds: &batches.kinds, columns, len, rows: *rows };
     for (number, (column, root)) in batch.columns.iter_mut().zip(&batches.output).enumerate() {
         if !is_present(number) {
             *column = batches.program.evaluate(*root, rows, &mut input)?;
@@ -224,12 +227,13 @@ pub fn next(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Option<
 }
 
 fn next_in_table(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
-    let (node, desc) = (state.scan.node().base(), state.scan.table_scan());
-    let Some(batches) = state.batches.as_mut().filter(|_| !desc.is_null()) else { return Ok(None) };
-    let (kinds, table) = (batches.kinds.clone(), state.scan.descriptor());
+    let (node, source) = (state.scan.node().base(), state.source());
+    let (Some(batches), Some(scan)) = (state.batches.as_mut(), &source) else { return Ok(None) };
+    let (kinds, desc) = (batches.kinds.clone(), state.scan.descriptor());
     if let Some((rows, columns)) = batches.overflow.take() {
         batches.program.release_batch();
-        let input = TableInput { scan: desc, desc: table, kinds: &kinds, columns, len: batches.last.1, rows };
+        let (is_vector, len) = (batches.is_vector, batches.last.1);
+        let input = TableInput { scan, is_vector, desc, kinds: &kinds, columns, len, rows };
         return batches.project(input, wanted).map(Some);
     }
     // Releases the last vector, so that the next one reuses its memory.
@@ -238,8 +242,7 @@ fn next_in_table(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Op
         batches.program.release_batch();
         Contexts(node).reset_batch();
         let mut collapser = state.collapser.as_deref_mut().filter(|_| state.runtime_filters.is_empty());
-        // SAFETY: a descriptor that is not null is an open columnar scan.
-        let part = batches.next_part(unsafe { TableScan::from_raw(desc) }, collapser.as_deref_mut())?;
+        let part = batches.next_part(scan, collapser.as_deref_mut())?;
         if let Some((batch, vectors)) = collapser.map_or(Ok(None), RunCollapser::flush)? {
             batches.deferred = Some(part);
             state.filter.0.borrow().counts().vectors_collapsed.fetch_add(vectors, Ordering::Relaxed);
@@ -247,7 +250,8 @@ fn next_in_table(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Op
         }
         let columns = vec![None; batches.kinds.len()];
         let rows = Selection::none();
-        let mut input = TableInput { scan: desc, desc: table, kinds: &kinds, columns, len: 0, rows };
+        batches.is_vector = matches!(part, Part::Vector { .. });
+        let mut input = TableInput { scan, is_vector: batches.is_vector, desc, kinds: &kinds, columns, len: 0, rows };
         let mut all_decided = false;
         let (mut rows, filtered) = match part {
             Part::End => return Ok(None),
@@ -256,12 +260,19 @@ fn next_in_table(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Op
                 all_decided = decided;
                 (rows, true)
             }
-            Part::Rows => {
-                let rows = gather(state.filter.0.borrow().columns(), &mut input)?;
-                // SAFETY: the executor keeps the table open.
-                unsafe { crate::pg::compat::count_scan_rows(state.scan.table().raw(), rows.count() as i64) };
-                (rows, false)
-            }
+            Part::Rows => match scan {
+                Source::Heap(heap) => {
+                    input.len = heap.borrow_mut().rows().tuples().len();
+                    (Selection::first(input.len), false)
+                }
+                Source::Columnar(desc) => {
+                    // SAFETY: the scan of a source is open and not borrowed.
+                    let table_scan = unsafe { TableScan::from_raw(*desc) };
+                    let rows = gather(table_scan, state.filter.0.borrow().columns(), &mut input)?;
+                    table_stats::count_returned(state.scan.table(), rows.count() as i64);
+                    (rows, false)
+                }
+            },
         };
         let filter = state.filter.0.borrow();
         let done =
@@ -294,8 +305,7 @@ fn next_in_table(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Op
             state.runtime_filters.iter().any(RuntimeFilter::empties_batches);
         node.count_filtered(removed);
         if let Some(pruner) = batches.pruner.as_ref().filter(|_| filtered && !rows.is_empty()) {
-            // SAFETY: `filtered` means that the open scan is at a vector of a stripe.
-            unsafe { pruner.prune(&mut batches.program, &mut input)? };
+            pruner.prune(&mut batches.program, &mut input)?;
             rows = input.rows;
         }
         if rows.is_empty() {
@@ -309,12 +319,11 @@ fn next_in_table(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Op
 }
 
 /// Collects a batch from the row store, and returns its visible rows.
-fn gather(wanted: &[bool], input: &mut TableInput<'_>) -> Result<Selection, OrochiError> {
+fn gather(scan: &mut TableScan, wanted: &[bool], input: &mut TableInput<'_>) -> Result<Selection, OrochiError> {
     let read = || input.kinds.iter().zip(wanted).map(|(kind, wanted)| kind.filter(|_| *wanted));
     let layout = Layout::new(input.desc.attributes(), read().map(|kind| kind.is_some()));
     let mut rows = StoredRows { rows: Rows::new(read()), desc: input.desc, failed: None };
-    // SAFETY: the input's scan is open, and the layout is that of its table.
-    let dead = unsafe { TableScan::from_raw(input.scan).part_rows(&layout, &mut rows)? };
+    let dead = scan.part_rows(&layout, &mut rows)?;
     input.len = rows.rows.len;
     input.columns = rows.rows.finish()?;
     let mut counted = Selection::first(input.len);

@@ -61,7 +61,7 @@ fn scan_below(node: ExecNode) -> Option<ColumnarScan> {
         PlanView::Agg(_) | PlanView::Sort(_) => node.outer(),
         _ => node.as_custom()?.children().try_into().ok().map(|[child]: [ExecNode; 1]| child),
     };
-    std::iter::successors(Some(node), input).find_map(ColumnarScan::of)
+    std::iter::successors(Some(node), input).find_map(ColumnarScan::of).filter(|scan| !scan.reads_heap())
 }
 
 impl Sibling {

@@ -10,6 +10,7 @@ use crate::pg::node::{NodeList, Planner, PlannerRel};
 use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{LockMode, OpenRel, Rel};
+use std::rc::Rc;
 use std::result::Result;
 
 /// The number of stripes to sample.
@@ -80,21 +81,35 @@ pub fn estimate(table: Rel, wanted: &[bool], conditions: &[Condition]) -> Result
     };
     // Without conditions the stripes differ little.
     let step = if conditions.is_empty() { all.len() } else { all.len().div_ceil(SAMPLE) }.max(1);
+    let sampled = all.iter().step_by(step).map(|described| stripe::open_described(&store, *described));
+    let stripe_rows: f64 = all.iter().map(|described| f64::from(described.meta.row_count)).sum();
+    let found = estimate_stripes(&store, sampled, stripe_rows, wanted, conditions)?;
+    let cold = all.iter().filter(|described| described.meta.cold.is_some());
+    Ok(Estimate {
+        cold_stripes: cold.clone().count() as f64,
+        cold_share: cold.map(|described| f64::from(described.meta.row_count)).sum::<f64>() / stripe_rows.max(1.0),
+        ..found
+    })
+}
+
+/// Extrapolates from some local stripes to all, which have `stripe_rows` rows.
+pub fn estimate_stripes(
+    store: &Store,
+    sampled: impl Iterator<Item = Result<Rc<OpenStripe>, OrochiError>>,
+    stripe_rows: f64,
+    wanted: &[bool],
+    conditions: &[Condition],
+) -> Result<Estimate, OrochiError> {
     let mut sum = Sum::default();
-    for described in all.iter().step_by(step) {
-        let open = stripe::open_described(&store, *described)?;
-        sum.add(&store, &open, wanted, conditions)?;
+    for stripe in sampled {
+        sum.add(store, &*stripe?, wanted, conditions)?;
     }
     if sum.vectors == 0 || sum.bytes == 0 {
         return Ok(EVERYTHING);
     }
-    let stripe_rows: f64 = all.iter().map(|described| f64::from(described.meta.row_count)).sum();
     let vector_count = sum.vectors as f64 * stripe_rows / sum.rows.max(1) as f64;
     let least = 1.0 / vector_count.max(1.0);
-    let cold = all.iter().filter(|described| described.meta.cold.is_some());
     Ok(Estimate {
-        cold_stripes: cold.clone().count() as f64,
-        cold_share: cold.map(|described| f64::from(described.meta.row_count)).sum::<f64>() / stripe_rows,
         columns: sum.wanted_bytes as f64 / sum.bytes as f64,
         vectors: (sum.passing as f64 / sum.vectors as f64).max(least),
         vector_count,
@@ -102,6 +117,7 @@ pub fn estimate(table: Rel, wanted: &[bool], conditions: &[Condition]) -> Result
         vector_bytes: sum.bytes as f64 / sum.vectors as f64,
         compressed_bytes: sum.compressed_bytes as f64 / sum.vectors as f64,
         subcolumns: sum.subcolumn_vectors as f64 / sum.vectors as f64,
+        ..EVERYTHING
     })
 }
 

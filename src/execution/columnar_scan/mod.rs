@@ -12,7 +12,10 @@
 //! Stripes and vectors are skipped if their zone maps or Bloom filters rule out the predicates. The others are filtered a vector at a time,
 //! and only the columns that the query uses are decoded. Rows of the row store are read between the stripes.
 //!
-//! - [`planning`], [`estimate`], [`alternatives`]: planner paths. [`node`], [`parallel`], [`explain`]: executor callbacks.
+//! The same node scans heaps, as HeapScan, and heaps with a columnstore index, as ColumnstoreScan.
+//!
+//! - [`planning`], [`heap_planning`], [`estimate`], [`alternatives`]: planner paths.
+//! - [`node`], [`parallel`], [`explain`]: executor callbacks. [`source`]: the open scan of either kind of table.
 //! - [`predicate`], [`zone_filter`], [`field_zones`]: predicate pushdown. [`summary`]: metadata-only results.
 //! - [`cold_cost`], [`chunk_prefetch`]: planning and prefetching for cold chunks.
 //! - [`chunk_group`]: one scan of several chunks.
@@ -29,6 +32,7 @@ pub(super) mod explain;
 pub(super) mod extremes;
 pub mod fetches;
 mod field_zones;
+pub mod heap_planning;
 pub mod lineage;
 pub(super) mod node;
 mod parallel;
@@ -36,6 +40,7 @@ pub mod planning;
 mod predicate;
 mod prefilter;
 pub(super) mod runtime_filter;
+mod source;
 pub(super) mod summary;
 pub mod zone_filter;
 

@@ -10,12 +10,14 @@ use super::chunk_prefetch::Sibling;
 use super::predicate::{Finder, Predicate};
 use super::prefilter::Prefilter;
 use super::runtime_filter::RuntimeFilter;
+use super::source::Source;
 use super::zone_filter::{SharedFilter, ZoneFilter};
 use super::{explain, parallel, planning};
 use crate::columnar::read::scan::TableScan;
 use crate::columnar::store::slot;
 use crate::columnar::store::slot::ColumnarSlot;
 use crate::columnar::stripe::columns::is_jsonb;
+use crate::columnstore::scan::HeapScan;
 use crate::execution::batch_node::{Batch, BatchNode, Producer, state_of};
 use crate::execution::callbacks::{self, Callbacks};
 use crate::execution::custom_node::{self, Methods};
@@ -29,7 +31,8 @@ use crate::pg::ffi::unguarded;
 use crate::pg::node::named_columns::wanted_columns;
 use crate::pg::node::{Nil, NodeList, field, nodes, set};
 use crate::pg::pg_sys::{
-    self, CustomExecMethods, CustomScan, CustomScanState, ScanOptions, ScanState, TableScanDesc, TupleTableSlot,
+    self, CustomExecMethods, CustomScan, CustomScanMethods, CustomScanState, Oid, ScanOptions, ScanState,
+    TableScanDesc, TupleTableSlot,
 };
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::Selection;
@@ -40,6 +43,21 @@ use std::rc::Rc;
 use std::result::Result;
 
 custom_node::named_node!(c"ColumnarScan", State, &BATCH_NODE);
+
+/// The node's names for a heap, without and with a columnstore index.
+pub static HEAP_METHODS: Methods<CustomScanMethods> =
+    Methods(CustomScanMethods { CustomName: c"HeapScan".as_ptr(), CreateCustomScanState: Some(create) });
+pub static INDEX_METHODS: Methods<CustomScanMethods> =
+    Methods(CustomScanMethods { CustomName: c"ColumnstoreScan".as_ptr(), CreateCustomScanState: Some(create) });
+
+/// Registers all of the node's names. Once, in `_PG_init`.
+pub fn register_all() {
+    register();
+    for methods in [&HEAP_METHODS, &INDEX_METHODS] {
+        // SAFETY: called while the library is loaded; the methods are constant.
+        unsafe { pg_sys::RegisterCustomScanMethods(&raw const methods.0) }
+    }
+}
 
 static EXEC_METHODS: Methods<CustomExecMethods> = Methods(CustomExecMethods {
     CustomName: NAME.as_ptr(),
@@ -92,7 +110,17 @@ impl ColumnarScan {
         self.0.plan().scan.scanrelid as i32
     }
 
-    /// Null until the first row is requested.
+    /// Whether the table is a heap.
+    pub fn reads_heap(self) -> bool {
+        !std::ptr::eq(self.0.plan().methods, &raw const SCAN_METHODS.0)
+    }
+
+    /// The columnstore index of a heap, if the plan uses one.
+    pub fn columnstore(self) -> Option<Oid> {
+        self.private(planning::COLUMNSTORE).oids().first().copied()
+    }
+
+    /// Null for a heap, and until the first row is requested.
     #[inline]
     pub fn table_scan(self) -> TableScanDesc {
         self.0.ss.ss_currentScanDesc
@@ -161,6 +189,8 @@ impl ColumnarScan {
 pub struct State {
     pub scan: ColumnarScan,
     pub group: Option<ChunkGroup>,
+    /// The scan of a heap, once it has begun.
+    pub heap: Option<Rc<RefCell<HeapScan>>>,
     /// Clauses that zone maps decide.
     pub predicates: Vec<Predicate>,
     /// Shared with the access method's scan.
@@ -198,6 +228,7 @@ impl State {
         Self {
             scan,
             group: ChunkGroup::new(scan),
+            heap: None,
             positions: if predicates.len() == nodes!(plan.qual).len() { scan.result_positions() } else { None },
             predicates,
             filter: SharedFilter(Rc::new(RefCell::new(ZoneFilter::new(
@@ -217,7 +248,9 @@ impl State {
 
     /// Begins the scan and evaluates its conditions, unless that has been done. A group begins with [`Self::next_chunk`].
     pub fn prepare(&mut self) {
-        if self.scan.table_scan().is_null() && self.group.is_none() {
+        if self.scan.reads_heap() {
+            self.begin_heap_scan();
+        } else if self.scan.table_scan().is_null() && self.group.is_none() {
             let desc = self.scan.begin_serial(self.scan.table(), &self.filter);
             // SAFETY: the node owns the new scan until `close`.
             unsafe { (*self.scan.0.raw()).ss.ss_currentScanDesc = desc };
@@ -232,6 +265,24 @@ impl State {
         }
     }
 
+    /// Returns the scan of a heap, which begins unless it is open.
+    pub fn begin_heap_scan(&mut self) -> &RefCell<HeapScan> {
+        let (scan, executor) = (self.scan, self.scan.0.executor());
+        self.heap.get_or_insert_with(|| {
+            // SAFETY: the executor keeps the table open until the node has closed the scan, or an error has ended the query.
+            let table = unsafe { scan.table().for_scan() };
+            let begin =
+                || HeapScan::begin(table, scan.columnstore(), executor.snapshot(), Box::new(self.filter.clone()));
+            Rc::new(RefCell::new(executor.context().run(begin)))
+        })
+    }
+
+    /// The open scan, if there is one.
+    pub(super) fn source(&self) -> Option<Source> {
+        let desc = self.scan.table_scan();
+        self.heap.clone().map(Source::Heap).or((!desc.is_null()).then_some(Source::Columnar(desc)))
+    }
+
     /// Continues with the next chunk of a group; false if there is none.
     pub fn next_chunk(&mut self) -> bool {
         self.group.as_mut().is_some_and(|group| group.advance(&self.filter))
@@ -242,6 +293,7 @@ impl State {
         let node = self.scan.0;
         field!(node.ss.ss_currentScanDesc).is_some_and(|scan| !scan.rs_parallel.is_null())
             || self.group.as_ref().is_some_and(|group| group.shared.is_some())
+            || self.heap.as_ref().is_some_and(|heap| heap.borrow().is_shared())
     }
 
     /// Evaluates the operands of the zone map conditions with the current parameters.
@@ -289,6 +341,11 @@ impl Callbacks for State {
             self.filter.0.borrow_mut().prefilter = Prefilter::new(self.scan, &self.predicates).or_raise();
         }
         self.prepare();
+        if let Some(heap) = &self.heap {
+            // SAFETY: the scan slot is a columnar slot with the table's layout, and is not read after the next call.
+            heap.borrow_mut().next_row(unsafe { ColumnarSlot::of(node.scan_slot().raw()) }).or_raise();
+            return;
+        }
         // SAFETY: a descriptor that is not null is an open scan, and the scan slot is a columnar slot with its table's layout.
         let read = |desc: TableScanDesc| unsafe {
             !desc.is_null()
@@ -306,6 +363,8 @@ impl Callbacks for State {
         if self.finished {
             self.close();
             self.finished = false;
+        } else if let Some(heap) = &self.heap {
+            heap.borrow_mut().rescan();
         } else if !self.scan.table_scan().is_null() {
             // SAFETY: a descriptor that is not null is an open columnar scan.
             unsafe { TableScan::from_raw(self.scan.table_scan()).rescan() };
@@ -315,6 +374,10 @@ impl Callbacks for State {
     fn close(&mut self) {
         self.group.iter_mut().for_each(ChunkGroup::close);
         let (node, desc) = (self.scan.0, self.scan.table_scan());
+        if let Some(heap) = self.heap.take() {
+            node.scan_slot().clear();
+            heap.borrow_mut().close();
+        }
         if !desc.is_null() {
             set!(*node, ss.ss_currentScanDesc = Nil);
             node.scan_slot().clear();
@@ -359,7 +422,7 @@ unsafe extern "C-unwind" fn begin(node: *mut CustomScanState, estate: *mut pg_sy
     unsafe {
         custom_scan::apply_slot_ops(node, estate, slot::ops());
         let scan = ColumnarScan(CustomNode::of(node));
-        if (*(*scan.table().raw()).rd_rel).relispartition {
+        if scan.table().is_partition() && !scan.reads_heap() {
             // Advances `ops_requests`, so that ExecutorStart visits the Append above and sets up prefetching.
             pg_sys::table_slot_callbacks(scan.table().raw());
         }

@@ -4,6 +4,7 @@ use super::node;
 use super::zone_filter::Counts;
 use crate::columnar::read::scan;
 use crate::columnar::read::scan::TableScan;
+use crate::columnstore::scan::SharedScan;
 use crate::execution::callbacks::Callbacks;
 use crate::execution::shared_state::Allocation;
 use crate::pg::error::OrRaise;
@@ -21,6 +22,7 @@ struct SharedHeader {
     tombstones: Allocation,
     /// Processes claim the chunks of a group whole.
     claimed_chunks: AtomicUsize,
+    heap: SharedScan,
 }
 
 /// The access method's part follows, maximally aligned.
@@ -49,6 +51,10 @@ pub unsafe extern "C-unwind" fn initialize(
         let (state, executor, header) =
             (node::state(node), CustomNode::of(node).executor(), shared.cast::<SharedHeader>());
         header.write(SharedHeader::default());
+        if state.scan.reads_heap() {
+            (*header).heap = SharedScan::new(state.scan.table());
+            return attach(state, shared);
+        }
         pg_sys::table_parallelscan_initialize(state.scan.table().raw(), scan_part(shared), executor.es_snapshot);
         attach(state, shared);
         if state.group.is_some() {
@@ -65,13 +71,17 @@ pub unsafe extern "C-unwind" fn initialize(
 
 #[pg_guard]
 pub unsafe extern "C-unwind" fn reinitialize(
-    _node: *mut CustomScanState,
+    node: *mut CustomScanState,
     _context: *mut ParallelContext,
     shared: *mut c_void,
 ) {
-    // SAFETY: `initialize` has set up this memory, and no worker is running.
+    // SAFETY: `initialize` has set up this memory for this node, and neither it nor a worker is running.
     unsafe {
-        (*shared.cast::<SharedHeader>()).claimed_chunks.store(0, Ordering::Relaxed);
+        let header = &*shared.cast::<SharedHeader>();
+        if node::state(node).scan.reads_heap() {
+            return header.heap.restart();
+        }
+        header.claimed_chunks.store(0, Ordering::Relaxed);
         scan::reinitialize_shared(scan_part(shared));
     }
 }
@@ -100,6 +110,7 @@ pub unsafe extern "C-unwind" fn shutdown(node: *mut CustomScanState) {
     let state = unsafe { node::state(node) };
     if state.is_parallel() {
         state.group.iter_mut().for_each(|group| group.shared = None);
+        state.heap.iter().for_each(|heap| heap.borrow_mut().share(None));
         state.filter.0.borrow_mut().unshare();
         state.finished = true;
     }
@@ -116,11 +127,15 @@ fn scan_part(shared: *mut c_void) -> pg_sys::ParallelTableScanDesc {
 unsafe fn attach(state: &mut node::State, shared: *mut c_void) {
     state.close();
     state.finished = false;
-    let (node, table) = (state.scan.node(), state.scan.table());
+    let scan = state.scan;
+    let (node, table) = (scan.node(), scan.table());
     // SAFETY: the shared scan was initialized for this table. `shutdown` stops the use of the header before the memory is detached.
     unsafe {
         let header = shared.cast::<SharedHeader>();
         state.filter.0.borrow_mut().share(&(*header).counts);
+        if scan.reads_heap() {
+            return state.begin_heap_scan().borrow_mut().share(Some(&(*header).heap));
+        }
         if let Some(group) = &mut state.group {
             group.shared = Some(&(*header).claimed_chunks);
             return;

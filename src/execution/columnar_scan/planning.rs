@@ -25,9 +25,10 @@ use std::cell::Cell;
 
 pub(super) static PATH_TYPE: PathType<ScanPayload> = PathType::new(node::NAME, &node::SCAN_METHODS);
 
-/// Positions in `custom_private`: a list that is empty unless a prefilter is allowed, and the chunks of a group.
+/// Positions in `custom_private`: a list that is empty unless a prefilter is allowed, the chunks of a group, and a heap's columnstore index.
 pub(super) const PREFILTER: usize = 0;
 pub(super) const CHUNKS: usize = 1;
+pub(super) const COLUMNSTORE: usize = 2;
 
 /// Decoding a vector of one column, in units of `seq_page_cost`.
 const DECODING_COST: f64 = 0.5;
@@ -40,7 +41,7 @@ const FIELD_COST: f64 = 0.05;
 /// Finding a row by its TID and taking its values out of vectors that are decoded, in units of `cpu_tuple_cost`.
 const FETCH_COST: f64 = 15.0;
 /// Reaching a few rows by an index costs less than this.
-const CHEAP: f64 = 20.0;
+pub(super) const CHEAP: f64 = 20.0;
 /// An ordered index scan that reaches its LIMIT within this many rows needs no comparison with a scan.
 const FEW_ROWS: f64 = 16.0;
 
@@ -50,7 +51,7 @@ const MIN_FIELD_SELECTIVITY: f64 = 0.05;
 /// Heap pages per columnar page, because PostgreSQL derives the number of workers from pages.
 const COMPRESSION: f64 = 5.0;
 /// Processing one row of a batch, in units of `cpu_tuple_cost`.
-const BATCH_ROW_COST: f64 = 0.02;
+pub(super) const BATCH_ROW_COST: f64 = 0.02;
 
 thread_local! {
     /// Whether the query that is being planned has a columnar scan so far.
@@ -119,7 +120,7 @@ pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, ind
     add_decoding(nodes!(rel.partial_pathlist), rel, &found, count);
     if !is_lookup {
         limit_field_selectivity(root, rel, clauses);
-        replace_paths(root, rel, &found);
+        replace_paths(rel, f64::from(rel.pages) * COMPRESSION, |workers| path(root, rel, workers, &found));
     }
     prevent_physical_tlist(rel);
 }
@@ -153,7 +154,7 @@ fn correct_rows(root: Planner, rel: PlannerRel, rows: f64) {
 }
 
 /// True if the relation is one that a sequential scan reads.
-fn is_plain_scan(rel: PlannerRel, entry: Ref<RangeTblEntry>) -> bool {
+pub(super) fn is_plain_scan(rel: PlannerRel, entry: Ref<RangeTblEntry>) -> bool {
     let is_table = entry.is_relation()
         && matches!(RelKind::new(entry.relkind), RelKind::TABLE | RelKind::MATVIEW)
         && !entry.inh
@@ -185,7 +186,7 @@ fn has_cheap_path(rel: PlannerRel) -> bool {
 }
 
 /// Whether an index returns the query's order, and fetches few rows before its LIMIT, as in a search for the latest row.
-fn has_short_ordered_path(root: Planner, rel: PlannerRel) -> bool {
+pub(super) fn has_short_ordered_path(root: Planner, rel: PlannerRel) -> bool {
     let is_short = |path: Ref<Path>| {
         matches!(path.view(), PathView::IndexPath(index)
             if index.indexorderbys.is_null() && index.indexselectivity * rel.tuples * root.limit_tuples <= FEW_ROWS * path.rows)
@@ -231,21 +232,22 @@ fn add_decoding(list: NodeList, rel: PlannerRel, estimate: &Estimate, columns: u
     }
 }
 
-fn replace_paths(root: Planner, rel: PlannerRel, estimate: &Estimate) {
+/// Replaces sequential scans by the paths for a number of workers. That number follows from the size of the table as a heap.
+pub(super) fn replace_paths(rel: PlannerRel, heap_pages: f64, path: impl Fn(i32) -> Ref<Path>) {
     set!(rel, pathlist = scan_paths::without(nodes!(rel.pathlist), is_seqscan));
     set!(rel, partial_pathlist = scan_paths::without(nodes!(rel.partial_pathlist), is_seqscan));
-    rel.add_path(path(root, rel, 0, estimate));
+    rel.add_path(path(0));
     if !rel.lateral_relids.is_null() {
         return;
     }
     // A disabled scan is only a last resort.
     if costs::enable_seqscan() && nodes!(rel.pathlist).items::<CustomPath>().next().is_none() {
-        keep_batches(rel, path(root, rel, 0, estimate));
+        keep_batches(rel, path(0));
     }
     if settings::enable_parallel_query() && rel.consider_parallel {
-        let workers = rel.workers_for(f64::from(rel.pages) * COMPRESSION, max_workers());
+        let workers = rel.workers_for(heap_pages, max_workers());
         if workers > 0 {
-            rel.add_partial_path(path(root, rel, workers, estimate));
+            rel.add_partial_path(path(workers));
         }
     }
 }
@@ -287,7 +289,7 @@ fn keep_batches(rel: PlannerRel, path: Ref<Path>) {
     set!(rel, pathlist = paths.insert(position, path));
 }
 
-fn is_seqscan(path: Ref<Path>) -> bool {
+pub(super) fn is_seqscan(path: Ref<Path>) -> bool {
     path.pathtype == NodeTag::T_SeqScan
 }
 
@@ -303,7 +305,7 @@ fn path(root: Planner, rel: PlannerRel, workers: i32, estimate: &Estimate) -> Re
     let (rows, clauses) = (estimate.rows(rel.tuples), nodes!(rel.baserestrictinfo).actual_clauses());
     let (scanned, work) = (rows * rel.tuples * share, 1.0 + clauses.len() as f64);
     let strings = scanned * string_cost(clauses);
-    let path = PATH_TYPE.create(rel, &[], ScanPayload);
+    let path = PATH_TYPE.create(rel, &[], ScanPayload::Columnar);
     path.imitate(model);
     if root.entry(rel).covered_tables().is_empty() {
         path.allow_backward_scan();
@@ -319,7 +321,10 @@ fn path(root: Planner, rel: PlannerRel, workers: i32, estimate: &Estimate) -> Re
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct ScanPayload;
+pub(super) enum ScanPayload {
+    Columnar,
+    Heap { index: Option<Oid> },
+}
 
 impl Payload for ScanPayload {
     fn plan(self, scan: Ref<CustomScan>, PlanSource { root, rel, clauses, .. }: PlanSource) {
@@ -331,7 +336,7 @@ impl Payload for ScanPayload {
         if nodes!(target.exprs).items::<pg_sys::Var>().any(|var| columns::is_jsonb(var.vartype)) {
             JSON_SCANS.set(json_scans() + 1);
         }
-        let (mut private, chunks) = ([NodeList::EMPTY; 2], root.entry(rel).covered_tables());
+        let (mut private, chunks) = ([NodeList::EMPTY; 3], root.entry(rel).covered_tables());
         if !clauses.is_empty() && super::prefilter::is_suitable(root, rel) {
             private[PREFILTER] = NodeList::of_ints([1]);
         }
@@ -339,6 +344,12 @@ impl Payload for ScanPayload {
             private[CHUNKS] = chunks;
             root.depend_on_partitions(chunks.oids().into_iter().skip(1));
             rel.exempt_from_pruning();
+        }
+        if let Self::Heap { index } = self {
+            let methods = if index.is_some() { &node::INDEX_METHODS } else { &node::HEAP_METHODS };
+            private[COLUMNSTORE] = NodeList::of_oids(index);
+            // SAFETY: the plan is new, and both sets of methods create the same node.
+            unsafe { (*scan.raw()).methods = &raw const methods.0 };
         }
         set!(scan, custom_private = NodeList::of_lists(private));
     }

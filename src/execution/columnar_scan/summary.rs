@@ -118,6 +118,9 @@ impl Summary {
 
 /// Estimates how many rows of a table a summary covers.
 pub fn covered_rows(table: Rel, columns: Vec<ColumnSummary>) -> Result<f64, OrochiError> {
+    if table.is_heap() {
+        return Ok(0.0);
+    }
     let Some((store, snapshot)) = Store::open(table).zip(Snap::active()) else { return Ok(0.0) };
     let (all, mut summary) = (stripe::list(&store, snapshot.for_metadata())?, Summary::new(snapshot, columns));
     let sampled = all.iter().step_by(all.len().div_ceil(SAMPLE).max(1));

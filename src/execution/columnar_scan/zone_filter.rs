@@ -197,6 +197,9 @@ pub struct Counts {
     pub vectors_skipped: AtomicU64,
     /// Rows skipped, in vectors that were read.
     pub rows_skipped: AtomicU64,
+    /// Blocks of a heap whose rows came from its columnstore index, and the others.
+    pub blocks_from_stripes: AtomicU64,
+    pub blocks_from_heap: AtomicU64,
     pub s3: Usage,
 }
 
@@ -212,6 +215,8 @@ impl Counts {
             (&self.vectors_collapsed, &other.vectors_collapsed),
             (&self.vectors_skipped, &other.vectors_skipped),
             (&self.rows_skipped, &other.rows_skipped),
+            (&self.blocks_from_stripes, &other.blocks_from_stripes),
+            (&self.blocks_from_heap, &other.blocks_from_heap),
         ];
         self.s3.include(&other.s3);
         for (sum, addend) in pairs {
@@ -500,6 +505,12 @@ impl Filter for SharedFilter {
         let filter = self.0.borrow();
         filter.counts().vectors_read.fetch_add(read, Ordering::Relaxed);
         filter.counts().vectors_skipped.fetch_add(skipped, Ordering::Relaxed);
+    }
+
+    fn note_blocks(&mut self, from_stripes: u64, from_heap: u64) {
+        let filter = self.0.borrow();
+        filter.counts().blocks_from_stripes.fetch_add(from_stripes, Ordering::Relaxed);
+        filter.counts().blocks_from_heap.fetch_add(from_heap, Ordering::Relaxed);
     }
 
     fn narrow(&mut self, store: &Store, reader: &mut RowReader, rows: &mut Selection) -> Result<bool, OrochiError> {

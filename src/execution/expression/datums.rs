@@ -149,6 +149,17 @@ impl Gatherer {
         }
     }
 
+    /// With room for the fixed-size parts of this many rows.
+    pub fn with_capacity(kind: Kind, rows: usize) -> Self {
+        let mut gatherer = Self::new(kind);
+        match &mut gatherer.decimals {
+            Some(decimals) => decimals.reserve(rows),
+            None if matches!(kind, Kind::Bytes(_)) => gatherer.starts.reserve(rows),
+            None => gatherer.words.reserve(rows),
+        }
+        gatherer
+    }
+
     /// Appends a value. `None` is for NULL and for unselected rows.
     ///
     /// # Safety
@@ -254,8 +265,10 @@ impl Gatherer {
                 [a, b, c, d] => i32::from_le_bytes([a, b, c, d]).into(),
                 _ => value.first_chunk().map_or(0, |word| i64::from_le_bytes(*word)),
             },
-            (Kind::Numeric | Kind::Bytes(Physical::Varlena { .. }), [header, ..]) if header & 3 == 2 => {
-                return self.push_compressed(value);
+            (Kind::Numeric | Kind::Bytes(Physical::Varlena { .. }), [header, ..])
+                if header & 3 == 2 || *header == 1 =>
+            {
+                return self.push_toasted(value);
             }
             _ => return self.push_image(value),
         };
@@ -264,9 +277,9 @@ impl Gatherer {
         Ok(())
     }
 
-    /// For a varlena whose header marks it as compressed.
+    /// For a varlena whose header marks it as compressed, or as a TOAST pointer.
     #[cold]
-    fn push_compressed(&mut self, value: &[u8]) -> Result<(), OrochiError> {
+    fn push_toasted(&mut self, value: &[u8]) -> Result<(), OrochiError> {
         let mut aligned = AlignedBuf::new();
         aligned.prepare(value.len()).map_err(|_: EncodingError| too_large())?.copy_from_slice(value);
         // SAFETY: the copy is a whole, aligned varlena, and outlives the call.

@@ -15,6 +15,10 @@ pub struct DecimalList {
 }
 
 impl DecimalList {
+    pub fn reserve(&mut self, rows: usize) {
+        self.integers.reserve(rows);
+    }
+
     /// Adds one.
     #[inline]
     pub fn push(&mut self, decimal: Decimal) {

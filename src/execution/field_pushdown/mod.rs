@@ -5,7 +5,7 @@
 
 mod consumer;
 
-use super::columnar_scan::node::SCAN_METHODS;
+use super::columnar_scan::node::{HEAP_METHODS, INDEX_METHODS, SCAN_METHODS};
 use super::expression::json_access::{JsonAccess, Usage};
 use super::expression::substitute;
 use crate::columnar::stripe::columns::is_jsonb;
@@ -118,7 +118,8 @@ fn reaches_scan(plan: Ref<Plan>, column: usize) -> Option<bool> {
     let var = nodes!(plan.targetlist).values().nth(column)?.as_var()?;
     match plan.view() {
         PlanView::SeqScan(_) | PlanView::IndexScan(_) | PlanView::BitmapHeapScan(_) => Some(false),
-        _ if plan.as_custom(&SCAN_METHODS.0).is_some() => Some(true),
+        _ if plan.as_custom(&HEAP_METHODS.0).is_some() => Some(false),
+        _ if plan.as_custom(&SCAN_METHODS.0).or(plan.as_custom(&INDEX_METHODS.0)).is_some() => Some(true),
         _ => {
             let consumer = Consumer::of(plan)?;
             plan.children().enumerate().find_map(|(input, child)| {

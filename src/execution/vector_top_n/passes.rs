@@ -42,9 +42,9 @@ pub fn can_rescan(child: ExecNode) -> bool {
     })
 }
 
-/// The child, if it scans one table. Other children are too costly to repeat, so their scans read in zone map order instead.
+/// The child, if it scans one columnar table. Other children are too costly to repeat, so their scans read in zone map order instead.
 pub fn table_scan(child: ExecNode) -> Option<ColumnarScan> {
-    ColumnarScan::of(child).filter(|scan| scan.chunks().is_empty())
+    ColumnarScan::of(child).filter(|scan| scan.chunks().is_empty() && !scan.reads_heap())
 }
 
 /// The passes for the first `limit` rows by a key from `origin`. Together they cover all values.

@@ -29,9 +29,8 @@ pub fn correct(root: Planner, rel: PlannerRel) -> Result<(), OrochiError> {
     if !is_scanned || rel.tuples < MIN_ROWS || nodes!(rel.baserestrictinfo).len() < 2 {
         return Ok(());
     }
-    let Some(table) = root.entry(rel).relation().map(|oid| OpenRel::table(oid, LockMode::NoLock)) else {
-        return Ok(());
-    };
+    let table = root.entry(rel).relation().map(|oid| OpenRel::table(oid, LockMode::NoLock));
+    let Some(table) = table.filter(|table| !table.rel().is_heap()) else { return Ok(()) };
     let mut conditions =
         known_conditions(root, rel, nodes!(rel.baserestrictinfo).actual_clauses(), table.rel().descriptor())?;
     // An estimate must not reveal rows that a policy hides.

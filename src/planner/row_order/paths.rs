@@ -6,12 +6,16 @@ use crate::pg::memory::stack;
 use crate::pg::node::{NodeList, Planner, PlannerRel, field, relids};
 
 fn demand(root: Planner) -> Demand {
+    demand_or(root, Demand::Sequence)
+}
+
+/// Sublinks and CTEs are planned before their parent has relations, so `unknown` stands for their consumers.
+fn demand_or(root: Planner, unknown: Demand) -> Demand {
     stack::check_depth();
     match field!(root.parent_root) {
         None => Demand::Sequence,
-        // Sublinks and CTEs are planned before their parent has relations, so their consumers are unknown.
-        Some(parent) if parent.simple_rel_array.is_null() => Demand::Sequence,
-        Some(parent) => demand(parent).on_input(parent.query()),
+        Some(parent) if parent.simple_rel_array.is_null() => unknown,
+        Some(parent) => demand_or(parent, unknown).on_input(parent.query()),
     }
 }
 
@@ -41,6 +45,12 @@ pub fn keeps_order_of(root: Planner, rel: PlannerRel) -> bool {
     let members = relids!(rel.relids);
     members.iter().any(|index| root.entry_at(index).is_some_and(|entry| !entry.is_relation() && !entry.is_join()))
         && observed_inputs(root).any(|input| members.contains(input.index))
+}
+
+/// Whether the level reads one table, and values or a LIMIT may depend on the physical order of its rows.
+pub fn observes_heap_order(root: Planner) -> bool {
+    let is_join = root.base_rels().into_iter().filter(|rel| rel.lateral_relids.is_null()).count() > 1;
+    !is_join && demand_or(root, Demand::Values).on_input(root.query()).observes(Order::Incidental)
 }
 
 /// Whether the level's sorts get rows whose order decides among equal keys.

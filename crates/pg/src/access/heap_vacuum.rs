@@ -1,8 +1,8 @@
-//! Vacuums one heap within the current transaction, as VACUUM does after it has locked the relation.
+//! Vacuums one heap: within the current transaction, as VACUUM does after it has locked the relation, or in a worker.
 
 use crate::ffi::externs::guarded;
 use crate::pg_sys::{self, BlockNumber, VacOptValue};
-use crate::{LockMode, OpenRel};
+use crate::{LockMode, OpenRel, server};
 
 // access/visibilitymap.h and access/heapam.h
 guarded! {
@@ -17,21 +17,29 @@ impl LockedHeap {
     /// `None` if the lock is not free, or the relation is not a heap.
     pub fn try_open(oid: pg_sys::Oid) -> Option<Self> {
         let open = OpenRel::try_table(oid, LockMode::ShareUpdateExclusive)?;
-        // SAFETY: the relation is open, and the routine is a constant.
-        let is_heap = unsafe { (*open.rel().raw()).rd_tableam == pg_sys::GetHeapamTableAmRoutine() };
-        is_heap.then_some(Self(open))
+        open.rel().is_heap().then_some(Self(open))
+    }
+
+    /// Closes the heap and releases VACUUM's lock.
+    pub fn unlock(self) {
+        self.0.unlock(LockMode::ShareUpdateExclusive);
     }
 
     pub fn rel(&self) -> crate::Rel<'_> {
         self.0.rel()
     }
 
-    /// The pages of the heap and its indexes that a VACUUM would read.
-    pub fn pages_to_read(&self) -> u64 {
+    /// The pages that are not all-visible.
+    pub fn changed_pages(&self) -> u32 {
         let mut all_visible = 0;
         // SAFETY: the heap is open, and the count of frozen pages is optional.
         unsafe { visibilitymap_count(self.rel().raw(), &mut all_visible, std::ptr::null_mut()) };
-        let mut pages = u64::from(self.rel().physical_blocks().saturating_sub(all_visible));
+        self.rel().physical_blocks().saturating_sub(all_visible)
+    }
+
+    /// The pages of the heap and its indexes that a VACUUM would read.
+    pub fn pages_to_read(&self) -> u64 {
+        let mut pages = u64::from(self.changed_pages());
         for index in self.rel().index_oids() {
             pages += u64::from(OpenRel::index(index, LockMode::AccessShare).rel().physical_blocks());
         }
@@ -75,5 +83,43 @@ impl LockedHeap {
         };
         // SAFETY: the relation is a heap with VACUUM's lock, and a null strategy stands for the default.
         unsafe { heap_vacuum_rel(self.rel().raw(), &mut params, std::ptr::null_mut()) }
+    }
+}
+
+// PRIVATE: [session] Sets `PROC_IS_AUTOVACUUM` for a worker that only runs VACUUM, so that it never blocks DDL for long.
+// Check: The cancellation of autovacuum in `ProcSleep`, and `CountOtherDBBackends`.
+/// Lets other sessions cancel this worker's VACUUM when they wait for its locks, as they cancel autovacuum.
+pub fn yield_like_autovacuum() {
+    // SAFETY: both copies of this process's flags are changed under the lock that protects them.
+    unsafe {
+        let lock = &raw mut (*pg_sys::MainLWLockArray.add(PROC_ARRAY_LOCK)).lock;
+        pg_sys::LWLockAcquire(lock, pg_sys::LWLockMode::LW_EXCLUSIVE);
+        let process = pg_sys::MyProc;
+        (*process).statusFlags |= pg_sys::PROC_IS_AUTOVACUUM as u8;
+        *(*pg_sys::ProcGlobal).statusFlags.add((*process).pgxactoff as usize) = (*process).statusFlags;
+        pg_sys::LWLockRelease(lock);
+    }
+}
+
+/// The position of `ProcArrayLock` in storage/lwlocknames.h.
+const PROC_ARRAY_LOCK: usize = 4;
+
+/// Runs a VACUUM statement for one table in transactions of its own. It cleans the indexes, skips a locked table, and
+/// leaves truncation and the TOAST relation to autovacuum. Call it between the transactions of a worker, in a memory
+/// context that outlives them.
+pub fn vacuum_in_worker(table: pg_sys::Oid) {
+    const STATEMENT: &std::ffi::CStr =
+        c"VACUUM (INDEX_CLEANUP on, TRUNCATE off, PROCESS_TOAST off, SKIP_LOCKED, PARALLEL 0)";
+    let memory = crate::memory::Context::current();
+    // SAFETY: the text is one VACUUM statement. Its tree and the portal context outlive the transactions that VACUUM commits.
+    unsafe {
+        let parsed = pg_sys::raw_parser(STATEMENT.as_ptr(), pg_sys::RawParseMode::RAW_PARSE_DEFAULT);
+        let statement = (*pg_sys::list_nth(parsed, 0).cast::<pg_sys::RawStmt>()).stmt.cast::<pg_sys::VacuumStmt>();
+        let relation = pg_sys::makeVacuumRelation(std::ptr::null_mut(), table, std::ptr::null_mut());
+        (*statement).rels = pg_sys::lappend(std::ptr::null_mut(), relation.cast());
+        let parse_state = pg_sys::make_parsestate(std::ptr::null_mut());
+        pg_sys::PortalContext = memory.raw();
+        server::worker::in_transaction(|| pg_sys::ExecVacuum(parse_state, statement, true));
+        pg_sys::PortalContext = std::ptr::null_mut();
     }
 }

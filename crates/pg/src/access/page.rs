@@ -54,11 +54,11 @@ impl Drop for Page {
 }
 
 /// Where line pointers begin on a page.
-const LINE_POINTERS: usize = std::mem::offset_of!(pg_sys::PageHeaderData, pd_linp);
+pub(super) const LINE_POINTERS: usize = std::mem::offset_of!(pg_sys::PageHeaderData, pd_linp);
 
 /// The offset, length and flags of an `ItemIdData`. Its generated accessors loop over single bits, and take 30 ns.
 #[inline]
-fn split_line_pointer(item: u32) -> (usize, usize, u32) {
+pub(super) fn split_line_pointer(item: u32) -> (usize, usize, u32) {
     ((item & 0x7fff) as usize, (item >> 17) as usize, item >> 15 & 3)
 }
 

@@ -137,6 +137,12 @@ impl<'r> Rel<'r> {
         self.form().relkind as u8 == pg_sys::RELKIND_PARTITIONED_TABLE
     }
 
+    /// Whether it is a table that PostgreSQL's heap access method stores.
+    pub fn is_heap(self) -> bool {
+        // SAFETY: the function returns the address of a constant.
+        self.data().rd_tableam == unsafe { pg_sys::GetHeapamTableAmRoutine() }
+    }
+
     pub fn is_partition(self) -> bool {
         self.form().relispartition
     }
@@ -344,6 +350,21 @@ impl<'r> Rel<'r> {
         let index = self.data().rd_index;
         // SAFETY: an open index has its pg_index row, and only indexes have one.
         !index.is_null() && unsafe { (*index).indisready }
+    }
+
+    /// `indisvalid`: whether queries may use the index.
+    pub fn is_valid_index(self) -> bool {
+        // SAFETY: the pg_index row is null, or part of the open relcache entry.
+        unsafe { self.data().rd_index.as_ref() }.is_some_and(|index| index.indisvalid)
+    }
+
+    /// The table column of each column of an index; 0 for an expression. Empty for other relations.
+    pub fn indexed_columns(self) -> Vec<pg_sys::AttrNumber> {
+        // SAFETY: the pg_index row is null or part of the open relcache entry, and its vector has `indnatts` numbers.
+        unsafe {
+            let Some(index) = self.data().rd_index.as_ref() else { return Vec::new() };
+            index.indkey.values.as_slice(index.indnatts as usize).to_vec()
+        }
     }
 
     /// The value in `rd_amcache`, which a relcache invalidation clears.

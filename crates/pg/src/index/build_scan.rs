@@ -63,6 +63,16 @@ impl<'r> Build<'r> {
         Self { table, index, info }
     }
 
+    /// The build of an index that CREATE INDEX CONCURRENTLY is validating.
+    pub fn concurrent(table: Rel<'r>, index: Rel<'r>) -> Self {
+        // SAFETY: the index is open, and the new structure belongs to the caller's memory context.
+        unsafe {
+            let info = pg_sys::BuildIndexInfo(index.raw());
+            (*info).ii_Concurrent = true;
+            Self { table, index, info }
+        }
+    }
+
     /// Visits each row whose key is not null, in a memory context that is freed after the row. Returns the table's row count.
     pub fn scan(&self, visit: impl FnMut(&Row)) -> f64 {
         // SAFETY: with a null scan the table access method starts its own.
@@ -101,6 +111,12 @@ unsafe extern "C-unwind" fn callback<F: FnMut(&Row)>(
 /// Sets the phase in `pg_stat_progress_create_index`, by its number in `ambuildphasename`. Phase 1 is "initializing".
 pub fn report_phase(phase: u64) {
     report(pg_sys::PROGRESS_CREATEIDX_SUBPHASE, phase);
+}
+
+/// Sets `blocks_done` and `blocks_total`.
+pub fn report_blocks(done: u32, total: u32) {
+    report(pg_sys::PROGRESS_SCAN_BLOCKS_TOTAL, total.into());
+    report(pg_sys::PROGRESS_SCAN_BLOCKS_DONE, done.into());
 }
 
 /// Sets `tuples_total`.

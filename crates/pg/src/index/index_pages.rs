@@ -1,4 +1,4 @@
-//! Pages of the vector indexes: their content is read under a lock and changed with a WAL record.
+//! Pages of Orochi's indexes: their content is read under a lock and changed with a WAL record.
 
 pub mod patch;
 
@@ -150,6 +150,36 @@ pub fn write(index: Rel, block: u32, contents: &[u8]) {
             .copy_from_slice(contents);
         pg_sys::MarkBufferDirty(locked.0);
     }
+}
+
+/// Replaces the content of a page without reading it, and logs its image. Shorter contents are padded with zeros.
+pub fn replace(index: Rel, block: u32, contents: &[u8]) {
+    assert!(contents.len() <= CONTENT);
+    let is_logged = index.needs_wal();
+    // SAFETY: the page is pinned and locked exclusively until it is filled and logged, and the contents fit it.
+    unsafe {
+        let (fork, mode) = (pg_sys::ForkNumber::MAIN_FORKNUM, pg_sys::ReadBufferMode::RBM_ZERO_AND_LOCK);
+        let buffer = pg_sys::ReadBufferExtended(index.raw(), fork, block, mode, std::ptr::null_mut());
+        let page = pg_sys::BufferGetPage(buffer);
+        pg_sys::CritSectionCount += 1;
+        init(page);
+        std::slice::from_raw_parts_mut(page.cast::<u8>().add(HEADER), contents.len()).copy_from_slice(contents);
+        pg_sys::MarkBufferDirty(buffer);
+        if is_logged {
+            pg_sys::log_newpage_buffer(buffer, true);
+        }
+        pg_sys::CritSectionCount -= 1;
+        pg_sys::UnlockReleaseBuffer(buffer);
+    }
+}
+
+/// Extends the index by consecutive blocks, and returns the first.
+pub fn extend_by(index: Rel, count: u32) -> u32 {
+    with_extension_lock(index, || {
+        let first = index.physical_blocks();
+        (0..count).for_each(|_| _ = add_block(index));
+        first
+    })
 }
 
 /// Writes all pages of a new index to the WAL, unless it needs none.

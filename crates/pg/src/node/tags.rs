@@ -66,6 +66,7 @@ tagged! {
     HashPath: T_HashPath,
     IncrementalSort: T_IncrementalSort,
     IncrementalSortPath: T_IncrementalSortPath,
+    IndexElem: T_IndexElem,
     IndexOnlyScan: T_IndexOnlyScan,
     IndexOptInfo: T_IndexOptInfo,
     IndexPath: T_IndexPath,

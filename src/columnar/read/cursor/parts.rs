@@ -33,19 +33,26 @@ pub enum Part {
     End,
 }
 
+impl StripeCursor {
+    /// Advances to the next vector that has selected rows.
+    pub(super) fn next_part(&mut self, store: &Store, filter: &mut impl Filter) -> Result<Option<Part>, OrochiError> {
+        while self.next_vector(store, filter, true)? {
+            if !self.selected.is_empty() {
+                return Ok(Some(Part::Vector { rows: self.selected, len: self.len, decided: self.decided }));
+            }
+        }
+        Ok(None)
+    }
+}
+
 impl<F: Filter> Cursor<F> {
     /// Advances to the next part. Must not be mixed with [`Cursor::next`].
     pub fn next_part(&mut self, store: &Store, units: &mut impl Units) -> Result<Part, OrochiError> {
         loop {
             match &mut self.open {
                 Some(Open::Stripe(cursor)) => {
-                    let mut more = cursor.next_vector(store, &mut self.filter, true)?;
-                    while more && cursor.selected.is_empty() {
-                        more = cursor.next_vector(store, &mut self.filter, true)?;
-                    }
-                    if more {
-                        let StripeCursor { selected: rows, len, decided, .. } = **cursor;
-                        return Ok(Part::Vector { rows, len, decided });
+                    if let Some(part) = cursor.next_part(store, &mut self.filter)? {
+                        return Ok(part);
                     }
                 }
                 Some(Open::Rows(cursor)) => {

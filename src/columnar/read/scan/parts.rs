@@ -7,8 +7,6 @@ use crate::columnar::store::Store;
 use crate::columnar::store::row_image::Layout;
 use crate::pg::access::table_stats;
 use crate::pg::error::OrochiError;
-use orochi_encoding::Vector;
-use std::rc::Rc;
 
 impl TableScan {
     /// Advances to the next part. Must not be mixed with [`Self::next`].
@@ -21,11 +19,6 @@ impl TableScan {
             self.release_store();
         }
         Ok(part)
-    }
-
-    /// A column of the current vector.
-    pub fn part_column(&mut self, column: usize) -> Result<Option<Rc<Vector>>, OrochiError> {
-        self.with_part_reader(|store, reader| reader.column(store, column))
     }
 
     /// Calls `read` with the reader of the scan's current vector.

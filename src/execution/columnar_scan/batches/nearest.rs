@@ -5,7 +5,6 @@
 
 use super::{Batches, TableInput};
 use crate::columnar::read::reader::RowReader;
-use crate::columnar::read::scan::TableScan;
 use crate::columnar::settings;
 use crate::columnar::store::Store;
 use crate::columnar::stripe::codes::{Codes, Quantized};
@@ -131,11 +130,8 @@ impl Pruner {
         Ok(Self { search, function: call.function, column: call.column, query, distance })
     }
 
-    /// Removes rows that are too far away from `input.rows`, which have passed all quals.
-    ///
-    /// # Safety
-    /// The input's scan must be open and at a vector of a stripe.
-    pub unsafe fn prune(&self, program: &mut Program, input: &mut TableInput) -> Result<(), OrochiError> {
+    /// Removes rows that are too far away from `input.rows`, which have passed all quals. The input must be a vector of a stripe.
+    pub fn prune(&self, program: &mut Program, input: &mut TableInput) -> Result<(), OrochiError> {
         let (Some(cutoff), Some(kind)) = (self.search.borrow().cutoff(), input.kinds[self.column]) else {
             return Ok(());
         };
@@ -156,8 +152,7 @@ impl Pruner {
             }
             Ok(())
         };
-        // SAFETY: the scan is open.
-        unsafe { TableScan::from_raw(scan).with_part_reader(prune) }
+        scan.with_reader(prune)
     }
 
     /// The codes of the reader's vector, if they are cached or it is time to compute them.

@@ -33,6 +33,10 @@ pub struct Participant<'a> {
 }
 
 impl Participant<'_> {
+    pub fn table(&self) -> Rel<'_> {
+        self.build.table
+    }
+
     pub fn index(&self) -> Rel<'_> {
         self.build.index
     }

@@ -1,0 +1,214 @@
+//! Copies the all-visible blocks of a segment into a new stripe, and publishes it.
+
+use super::am;
+use super::block_set::{self, BlockSet, SEGMENT_BLOCKS};
+use super::directory::{Directory, Entry};
+use super::heap_rows::{self, HeapRows};
+use super::pause::{self, Point};
+use super::segment::{RowCounts, Segment};
+use super::settings;
+use super::space::Space;
+use crate::columnar::stripe::extent;
+use crate::columnar::write::stripe_builder::StripeBuilder;
+use crate::monitor::counters::{self, Counter};
+use crate::pg::access::page_copies::BlockReader;
+use crate::pg::error::OrochiError;
+use crate::pg::index::vacuum::delay_point;
+use crate::pg::server::backend::clock_timestamp;
+use crate::pg::transaction::ids::top_full_xid;
+use crate::pg::transaction::snapshot::Snap;
+use crate::pg::{Rel, compat};
+use orochi_encoding::{EncodingError, Limits};
+use std::ops::Range;
+
+/// A refresh is due when this share of a segment's blocks can be added.
+pub const DUE_SHARE: f64 = 0.1;
+pub const MAX_BACKOFF: u16 = 8;
+/// A stripe that has lost blocks within this many of its waiting periods has not repaid its refresh.
+const REPAYING_PERIODS: i64 = 4;
+
+/// Whether stripes can be built and read for a table. With `old_snapshot_threshold`, a snapshot would not protect a refresh.
+pub fn is_possible(table: Rel) -> bool {
+    table.is_heap() && !compat::snapshots_expire()
+}
+
+/// The microseconds that a segment waits after a refresh.
+fn waiting_period(entry: &Entry) -> i64 {
+    (settings::naptime().as_micros() as i64) << entry.backoff.min(MAX_BACKOFF)
+}
+
+impl Segment {
+    /// Whether the segment was refreshed too recently for another background refresh.
+    pub(super) fn is_waiting(&self) -> bool {
+        (0..waiting_period(&self.entry)).contains(&clock_timestamp().saturating_sub(self.entry.refreshed_at))
+    }
+}
+
+/// The backoff after a refresh of the entry: it grows while stripes lose their blocks soon.
+fn next_backoff(old: &Entry, now: i64) -> u16 {
+    let lost = u32::from(old.copied_blocks).saturating_sub(old.current.count());
+    let is_recent = now.saturating_sub(old.refreshed_at) < REPAYING_PERIODS * waiting_period(old);
+    if lost > 0 && is_recent { old.backoff.saturating_add(1).min(MAX_BACKOFF) } else { old.backoff / 2 }
+}
+
+/// The result of reading a segment.
+struct Copied {
+    builder: StripeBuilder,
+    counts: RowCounts,
+    /// The blocks whose rows are all in the builder.
+    blocks: BlockSet,
+    /// The first block that did not fit, wholly or in part.
+    excess: Option<u32>,
+}
+
+/// Refreshes the segments of one index.
+///
+/// Rule 2: it exists only while the transaction has a snapshot. VACUUM then cannot make a block all-visible again after a
+/// change that follows its copy, nor remove the out-of-line values of copied rows.
+pub struct Refresher<'r> {
+    table: Rel<'r>,
+    directory: Directory<'r>,
+    reader: BlockReader<'r>,
+    columns: Vec<bool>,
+    rows: HeapRows,
+    space: Space,
+}
+
+impl<'r> Refresher<'r> {
+    /// For an index that is being filled for the first time, by any number of processes. Their leader has a snapshot, or a lock
+    /// that excludes writers.
+    pub fn for_build(table: Rel<'r>, directory: Directory<'r>) -> Self {
+        let columns = am::indexed_columns(directory.index());
+        let rows = HeapRows::new(table.descriptor(), &columns);
+        Self { table, directory, reader: BlockReader::new(table), columns, rows, space: Space::default() }
+    }
+
+    /// For a valid index that the caller has locked in SHARE UPDATE EXCLUSIVE mode, which excludes other refreshes.
+    pub fn new(table: Rel<'r>, directory: Directory<'r>, heap_blocks: u32) -> Result<Self, OrochiError> {
+        if !Snap::active().is_some_and(Snap::is_plain) {
+            return Err(OrochiError::Internal("cannot refresh a columnstore index without a snapshot".into()));
+        }
+        directory.extend_to(block_set::segment_count(heap_blocks))?;
+        Ok(Self { space: Space::survey(table, directory)?, ..Self::for_build(table, directory) })
+    }
+
+    /// False while a snapshot may still read the segment's previous stripe.
+    pub fn can_refresh(&self, segment: &Segment) -> bool {
+        self.space.has_released(&segment.entry)
+    }
+
+    /// Replaces the stripe of a segment, and returns the number of rows in the new one.
+    pub fn refresh(&mut self, segment: &Segment) -> Result<u32, OrochiError> {
+        let blocks = segment.blocks.clone();
+        pause::at(Point::BeforeCopy);
+        let copied = self.copy(blocks.clone())?;
+        let new = self.write(copied)?;
+        let retired = segment.entry.stripe_blocks();
+        // Every snapshot that has seen the old entry treats this transaction as running.
+        let retired_by = if retired.is_empty() { 0 } else { top_full_xid() };
+        let now = clock_timestamp();
+        pause::at(Point::BeforePublish);
+        self.directory.update(blocks.start / SEGMENT_BLOCKS, |entry| {
+            // Rule 3: a change since the copy may have been recorded in the old entry only. It has also cleared the map's bit.
+            let current = new.current.and(&BlockSet::all_visible(self.table, blocks));
+            *entry = Entry {
+                current,
+                retired_by,
+                retired_first_block: retired.start,
+                retired_blocks: retired.len() as u32,
+                refreshed_at: now,
+                backoff: next_backoff(entry, now),
+                ..new
+            };
+        })?;
+        Ok(new.row_count)
+    }
+
+    fn copy(&mut self, blocks: Range<u32>) -> Result<Copied, OrochiError> {
+        let builder = StripeBuilder::for_columns(self.table, &self.columns).map_err(|error| self.failed(error))?;
+        let mut copied = Copied { builder, counts: RowCounts::new(), blocks: BlockSet::default(), excess: None };
+        // The map only saves reading pages that are unlikely to qualify.
+        let mut candidates = BlockSet::all_visible(self.table, blocks.clone());
+        while !candidates.is_empty() && copied.excess.is_none() {
+            delay_point();
+            let pages = self.rows.refill();
+            while pages.page_count() < heap_rows::MAX_PAGES
+                && let Some(position) = candidates.pop_first()
+            {
+                // Rule 2: only the flag on the locked page proves that no row can be rolled back.
+                if pages.push_if_all_visible(self.reader, blocks.start + position)? {
+                    copied.blocks.insert(position);
+                }
+            }
+            self.copy_rows(&mut copied)?;
+        }
+        Ok(copied)
+    }
+
+    /// Adds the rows of the copied pages to the stripe, until that is full.
+    fn copy_rows(&mut self, copied: &mut Copied) -> Result<(), OrochiError> {
+        let descriptor = self.table.descriptor();
+        while self.rows.next_batch()? {
+            let tuples = self.rows.tuples();
+            if copied.builder.memory() >= Limits::default().stripe_bytes {
+                copied.excess = tuples.first().map(|tuple| tuple.tid().block() % SEGMENT_BLOCKS);
+                break;
+            }
+            tuples.iter().for_each(|tuple| copied.counts.0[(tuple.tid().block() % SEGMENT_BLOCKS) as usize] += 1);
+            let mut remaining = 0..tuples.len();
+            self.rows.locate_all()?;
+            while !remaining.is_empty() {
+                let values_of = |column| self.rows.datums(descriptor, column, remaining.clone());
+                let first = copied.builder.rows().into();
+                // SAFETY: the rows and the builder have the table's row type, and each iterator has a value for each remaining row.
+                let pushed = unsafe { copied.builder.push_columns(first, remaining.len(), values_of) };
+                remaining.start += pushed.map_err(|error| self.failed(error))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the stripe to free pages, and returns its entry.
+    fn write(&mut self, Copied { builder, counts, blocks, excess }: Copied) -> Result<Entry, OrochiError> {
+        let current = blocks.and(&BlockSet::first(excess.unwrap_or(SEGMENT_BLOCKS) as usize));
+        let entry = Entry {
+            current,
+            // The first excess block may have some of its rows in the stripe, which readers must hide.
+            copied_blocks: (current.count() + u32::from(excess.is_some())) as u16,
+            excess_blocks: excess.map_or(0, |first| SEGMENT_BLOCKS - first) as u16,
+            ..Entry::default()
+        };
+        if builder.rows() == 0 {
+            return Ok(entry);
+        }
+        let mut stripe = builder.finish().map_err(|error| self.failed(error))?.finished;
+        stripe.pieces.push(counts.encode());
+        let pages = extent::pages_for(stripe.pieces.iter().map(|piece| piece.len() as u64).sum());
+        let entry = Entry {
+            stripe_id: self.directory.new_stripe_id()?,
+            first_block: self.space.allocate(self.directory.index(), pages),
+            stripe_bytes: stripe.summary.len,
+            footer_offset: stripe.summary.footer_offset,
+            footer_len: stripe.summary.footer_len,
+            plain_bytes: stripe.summary.plain_bytes,
+            row_count: stripe.summary.row_count,
+            column_count: stripe.summary.column_count,
+            ..entry
+        };
+        entry.extent().write(self.directory.index(), &stripe.pieces);
+        counters::add(Counter::StripesWritten, 1);
+        Ok(entry)
+    }
+
+    fn failed(&self, error: EncodingError) -> OrochiError {
+        let index = self.directory.index().name();
+        match error {
+            EncodingError::OutOfMemory { bytes } => OrochiError::OutOfMemory {
+                detail: format!("Failed to allocate {bytes} bytes for a stripe of columnstore index \"{index}\"."),
+            },
+            error => {
+                OrochiError::Internal(format!("could not write a stripe of columnstore index \"{index}\": {error}"))
+            }
+        }
+    }
+}

@@ -1,0 +1,48 @@
+CREATE ACCESS METHOD columnstore TYPE INDEX HANDLER orochi.columnstore_handler;
+COMMENT ON ACCESS METHOD columnstore IS 'columnar cache of a heap table, for analytical queries';
+CREATE OPERATOR CLASS orochi.columnstore_ops DEFAULT FOR TYPE anyelement USING columnstore AS STORAGE anyelement;
+
+CREATE FUNCTION orochi.columnstore_columns(table_name regclass) RETURNS name[]
+    LANGUAGE sql STABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
+    -- Documents, arrays and other long values compress badly and are rarely aggregated. The narrowest columns fit first.
+    SELECT array_agg(attname ORDER BY attnum) FROM (
+        SELECT a.attname, a.attnum
+        FROM pg_attribute a
+        JOIN pg_class c ON c.oid = a.attrelid
+        JOIN pg_namespace n ON n.oid = c.relnamespace
+        JOIN pg_type t ON t.oid = a.atttypid,
+        LATERAL (SELECT max(avg_width) AS width FROM pg_stats s
+                 WHERE (s.schemaname, s.tablename, s.attname) = (n.nspname, c.relname, a.attname)) s
+        WHERE a.attrelid = $1 AND a.attnum > 0 AND NOT a.attisdropped AND a.attgenerated <> 'v'
+          AND (a.attlen > 0 OR t.typcategory IN ('N', 'I', 'V') OR t.typcategory = 'S' AND coalesce(s.width, 0) <= 256)
+        ORDER BY coalesce(nullif(a.attlen, -1), s.width, CASE t.typcategory WHEN 'N' THEN 8 ELSE 32 END), a.attnum
+        LIMIT current_setting('max_index_keys')::integer) suitable
+$$;
+COMMENT ON FUNCTION orochi.columnstore_columns(regclass) IS 'the columns of a table that suit a columnstore index';
+
+CREATE FUNCTION orochi.columnstore_definition(table_name regclass, is_concurrent boolean DEFAULT true) RETURNS text
+    LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    columns text := (SELECT string_agg(quote_ident(c), ', ' ORDER BY n)
+                     FROM unnest(orochi.columnstore_columns(table_name)) WITH ORDINALITY AS u(c, n));
+BEGIN
+    IF columns IS NULL THEN
+        RAISE object_not_in_prerequisite_state USING
+            MESSAGE = format('table %s has no column that suits a columnstore index', table_name),
+            HINT = 'Name the columns in CREATE INDEX.';
+    END IF;
+    RETURN format('CREATE INDEX %sON %s USING columnstore (%s)', CASE WHEN is_concurrent THEN 'CONCURRENTLY ' END, table_name, columns);
+END
+$$;
+COMMENT ON FUNCTION orochi.columnstore_definition(regclass, boolean) IS 'the CREATE INDEX statement for a columnstore index on all suitable columns of a table';
+
+CREATE FUNCTION orochi.create_columnstore_index(table_name regclass) RETURNS regclass
+    LANGUAGE plpgsql VOLATILE STRICT PARALLEL UNSAFE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+    existing oid[] := ARRAY(SELECT indexrelid FROM pg_index WHERE indrelid = table_name);
+BEGIN
+    EXECUTE orochi.columnstore_definition(table_name, false);
+    RETURN (SELECT max(indexrelid) FROM pg_index WHERE indrelid = table_name AND indexrelid <> ALL (existing));
+END
+$$;
+COMMENT ON FUNCTION orochi.create_columnstore_index(regclass) IS 'creates a columnstore index on all suitable columns of a table';

@@ -1,0 +1,208 @@
+//! Paths that scan heap tables in batches, with or without a columnstore index.
+//!
+//! Such a path turns on Orochi's joins and rewrites for its whole query. So a heap gets one only if the statement reads a columnar
+//! table, a hypertable or a table with the index, or under `orochi.enable_heap_scan`.
+
+use super::alternatives::choose_hashed;
+use super::estimate::{self, EVERYTHING, Estimate};
+use super::planning::{self, BATCH_ROW_COST, PATH_TYPE, ScanPayload, is_seqscan};
+use crate::columnstore::coverage::{self, Coverage};
+use crate::columnstore::{am, scan};
+use crate::execution::batch_path::{can_project, string_cost, unparameterized, vectorizable};
+use crate::execution::custom_path::BatchPathRef;
+use crate::execution::{settings, toast_cost};
+use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::node::named_columns::wanted_columns;
+use crate::pg::node::{NodeList, NodeRef, Planner, PlannerRel, Ref, costs, field, items, nodes, scan_paths, set};
+use crate::pg::pg_sys::{Oid, Path, PlannerInfo, RelOptInfo};
+use crate::pg::server::shmem;
+use crate::pg::{LockMode, OpenRel, Rel, catalog, compat};
+use crate::planner::row_order::paths::observes_heap_order;
+use pgrx::pg_guard;
+use std::cell::Cell;
+
+/// The segments whose coverage is read, and those of them whose stripes are opened.
+const SAMPLED_SEGMENTS: u32 = 64;
+const SAMPLED_STRIPES: usize = 16;
+/// Deciding the visibility of a tuple and reading its header, in units of `cpu_tuple_cost`.
+const TUPLE_COST: f64 = 0.25;
+/// Copying one of its values into a batch, in the same unit.
+const VALUE_COST: f64 = 0.05;
+
+/// What is known of the statement that is being planned.
+#[derive(Clone, Copy, Default)]
+pub struct Statement {
+    /// It reads a columnar table, a hypertable or a table with a columnstore index.
+    is_analytical: bool,
+    is_cursor: bool,
+}
+
+thread_local! {
+    static STATEMENT: Cell<Statement> = const { Cell::new(Statement { is_analytical: false, is_cursor: false }) };
+}
+
+/// Call before a statement is planned. Pass the result to [`end_statement`] afterwards.
+#[inline]
+pub fn begin_statement(is_cursor: bool) -> Statement {
+    STATEMENT.replace(Statement { is_analytical: false, is_cursor })
+}
+
+#[inline]
+pub fn end_statement(outer: Statement) {
+    STATEMENT.set(outer);
+}
+
+/// Allows vectorized scans of the statement's heaps.
+#[inline]
+pub fn note_analytical_table() {
+    STATEMENT.set(Statement { is_analytical: true, ..STATEMENT.get() });
+}
+
+/// Whether the heaps of the statement that is being planned may get a path.
+#[inline]
+pub fn may_concern() -> bool {
+    STATEMENT.get().is_analytical || settings::enable_heap_scan()
+}
+
+/// Whether a table has a valid columnstore index. Allocates nothing.
+#[inline]
+pub fn has_index(rel: PlannerRel) -> bool {
+    am::is_in_use() && items!(rel.indexlist, IndexOptInfo).any(|index| am::is_planned_columnstore(&index))
+}
+
+/// What a scan will read from a columnstore index.
+#[derive(Clone, Copy)]
+struct IndexUse {
+    oid: Oid,
+    /// The share of the heap's blocks that it covers.
+    coverage: f64,
+    pages: f64,
+    stripes: Estimate,
+}
+
+/// Replaces the sequential scans of a heap, if that is allowed and can help.
+///
+/// # Safety
+/// The arguments must be those of `set_rel_pathlist_hook`.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn set_paths(root: *mut PlannerInfo, rel: *mut RelOptInfo) {
+    // SAFETY: the hook's arguments live until planning ends.
+    let (root, rel) = unsafe { (Ref::of(root), Ref::of(rel)) };
+    let is_enabled = settings::enable_columnar_scan() && shmem::is_preloaded() && !compat::snapshots_expire();
+    if !is_enabled || !planning::is_plain_scan(rel, root.entry(rel)) || has_cheap_path(root, rel) {
+        return;
+    }
+    let table = OpenRel::table(root.entry(rel).relid, LockMode::NoLock);
+    let clauses = nodes!(rel.baserestrictinfo).actual_clauses();
+    if !table.rel().is_heap() || catalog::is_builtin(table.rel().oid()) || needs_heap_semantics(root, rel, clauses) {
+        return;
+    }
+    // SAFETY: both are lists of the relation's expressions.
+    let wanted =
+        unsafe { wanted_columns([rel.target().exprs, clauses.raw()], rel.relid, table.rel().descriptor().natts) };
+    let index = choose_index(root, rel, table.rel(), &wanted).or_raise();
+    if index.is_none() && !gains_from_batches(root, rel, clauses) {
+        return;
+    }
+    planning::note_scans(true);
+    choose_hashed(root, rel);
+    let columns = wanted.iter().filter(|is_wanted| **is_wanted).count();
+    planning::replace_paths(rel, f64::from(rel.pages), |workers| path(root, rel, workers, index, columns));
+}
+
+/// Whether PostgreSQL's path takes less time than planning another one. With the setting, that is only true of index paths.
+fn has_cheap_path(root: Planner, rel: PlannerRel) -> bool {
+    let is_cheap =
+        |path: Ref<Path>| path.total_cost < planning::CHEAP && !(settings::enable_heap_scan() && is_seqscan(path));
+    unparameterized(nodes!(rel.pathlist)).any(is_cheap) || planning::has_short_ordered_path(root, rel)
+}
+
+fn levels(root: Planner) -> impl Iterator<Item = Planner> {
+    std::iter::successors(Some(root), |&level| field!(level.parent_root))
+}
+
+/// Whether the statement needs TIDs or other system columns, or the heap's order.
+fn needs_heap_semantics(root: Planner, rel: PlannerRel, clauses: NodeList) -> bool {
+    let mut is_system_column =
+        |node: NodeRef| node.as_var().is_some_and(|var| var.varno == rel.index() && var.varattno < 0);
+    let target = rel.target();
+    // An application may move such a cursor backwards, or use it in WHERE CURRENT OF.
+    let is_cursor_position = STATEMENT.get().is_cursor && !levels(root).any(|level| level.query().is_grouped());
+    is_cursor_position
+        || root.row_mark(rel).is_some()
+        || crate::pg::node::relids!(root.all_result_relids).contains(rel.index())
+        || nodes!(target.exprs).iter().chain(clauses.iter()).any(|node| node.contains(&mut is_system_column))
+        || observes_heap_order(root)
+}
+
+/// Without stripes, a scan gains only below a vectorized node. It must also not fetch TOASTed values that PostgreSQL would pass on.
+fn gains_from_batches(root: Planner, rel: PlannerRel, clauses: NodeList) -> bool {
+    let may_have_vectorized_node = |level: Planner| {
+        let query = level.query();
+        query.is_grouped()
+            || query.hasWindowFuncs
+            || !query.sortClause.is_null()
+            || !query.distinctClause.is_null()
+            || query.entries().any(|entry| entry.is_join())
+            || field!(query.jointree).is_some_and(|tree| nodes!(tree.fromlist).len() > 1)
+    };
+    let target = rel.target();
+    settings::enable_vectorized_execution()
+        && can_project(clauses)
+        && vectorizable(target).is_some()
+        && levels(root).any(may_have_vectorized_node)
+        && !nodes!(target.exprs).iter().any(|column| toast_cost::is_often_toasted(root, column))
+}
+
+/// The smallest index that has all wanted columns.
+fn choose_index(root: Planner, rel: PlannerRel, table: Rel, wanted: &[bool]) -> Result<Option<IndexUse>, OrochiError> {
+    let mut indexes =
+        Vec::from_iter(items!(rel.indexlist, IndexOptInfo).filter(|index| am::is_planned_columnstore(index)));
+    indexes.sort_by_key(|index| index.ncolumns);
+    let Some(store) = indexes.iter().find_map(|index| scan::open_index(table, index.indexoid, wanted)) else {
+        return Ok(None);
+    };
+    let segments: Vec<_> = coverage::sample(table, store.relation(), SAMPLED_SEGMENTS).collect::<Result<_, _>>()?;
+    let mut coverage = Coverage::default();
+    segments.iter().for_each(|segment| coverage.add(segment));
+    let clauses = nodes!(rel.baserestrictinfo).actual_clauses();
+    let conditions = estimate::known_conditions(root, rel, clauses, table.descriptor())?;
+    // Without conditions the stripes differ little.
+    let step = if conditions.is_empty() { segments.len() } else { segments.len().div_ceil(SAMPLED_STRIPES) };
+    let sampled = segments.iter().filter(|segment| segment.covered_blocks() > 0).step_by(step.max(1));
+    let stripes = sampled.filter_map(|segment| segment.open_whole_stripe(&store).transpose());
+    Ok(Some(IndexUse {
+        oid: store.relation().oid(),
+        coverage: coverage.share(),
+        pages: store.relation().physical_blocks().into(),
+        stripes: estimate::estimate_stripes(&store, stripes, rel.tuples * coverage.share(), wanted, &conditions)?,
+    }))
+}
+
+/// The costs of a sequential scan for the uncovered blocks, and those of a columnar scan for the others.
+fn path(root: Planner, rel: PlannerRel, workers: i32, index: Option<IndexUse>, columns: usize) -> Ref<Path> {
+    let model = scan_paths::sequential(root, rel, workers);
+    let (page_cost, clauses) = (scan_paths::page_cost(rel), nodes!(rel.baserestrictinfo).actual_clauses());
+    let computing = (model.total_cost - model.startup_cost - page_cost * f64::from(rel.pages)).max(0.0);
+    let (coverage, index_pages, stripes) =
+        index.map_or((0.0, 0.0, EVERYTHING), |it| (it.coverage, it.pages, it.stripes));
+    // Workers share the decoding of stripes. As in PostgreSQL, they do not share the cost of heap pages.
+    let share = if rel.rows > 0.0 { (model.rows / rel.rows).min(1.0) } else { 1.0 };
+    let stripe_pages = index_pages * coverage * stripes.columns * stripes.vectors * share;
+    let read = model.startup_cost + page_cost * (f64::from(rel.pages) * (1.0 - coverage) + stripe_pages);
+    let from_heap = 1.0 - coverage;
+    let scanned = from_heap + coverage * stripes.vectors;
+    let deforming = from_heap * (TUPLE_COST + VALUE_COST * columns as f64) * costs::cpu_tuple_cost();
+    let filtering = scanned * (1.0 + clauses.len() as f64) * BATCH_ROW_COST * costs::cpu_tuple_cost();
+    let strings = scanned * string_cost(clauses);
+    let path = PATH_TYPE.create(rel, &[], ScanPayload::Heap { index: index.map(|index| index.oid) });
+    path.imitate(model);
+    set!(
+        path,
+        base.path.total_cost = read + computing * scanned,
+        batch_cost = read + rel.tuples * share * (deforming + filtering + strings),
+        batches = can_project(clauses),
+        target = vectorizable(rel.target())
+    );
+    path.header()
+}
