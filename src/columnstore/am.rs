@@ -4,7 +4,7 @@ use super::block_set::{self, BlockSet};
 use super::build;
 use super::directory::{self, Directory};
 use crate::pg::access::tid::Tid;
-use crate::pg::catalog::{RelKind, lookup};
+use crate::pg::catalog::{self, RelKind, lookup, relations};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::index::build_scan::Build;
 use crate::pg::index::{index_pages, reloptions, vacuum};
@@ -69,6 +69,14 @@ pub fn is_columnstore(index: Rel) -> bool {
 #[inline]
 pub fn is_planned_columnstore(index: &IndexOptInfo) -> bool {
     !index.hypothetical && is_own_estimator(index.amcostestimate.map(|function| function as usize))
+}
+
+/// Whether a table has a columnstore index, which need not be valid. Opens no index.
+pub fn is_indexed(table: Rel) -> bool {
+    // SAFETY: a cache lookup of a constant name, which tolerates a missing method.
+    let method = || unsafe { pg_sys::get_am_oid(c"columnstore".as_ptr(), true) };
+    let is_own = |class: pg_sys::FormData_pg_class| !catalog::is_builtin(class.relam) && class.relam == method();
+    table.has_indexes() && table.index_oids().into_iter().filter_map(relations::class).any(is_own)
 }
 
 /// A flag for each of the table's columns, up to the last indexed one.

@@ -1,6 +1,8 @@
 //! A set of the blocks of one segment.
 
 use crate::pg::Rel;
+use crate::pg::access::locked_page::SharedPage;
+use crate::pg::access::page::Page;
 use crate::pg::access::visibility_map;
 use bytemuck::{Pod, Zeroable};
 use std::ops::Range;
@@ -8,6 +10,14 @@ use std::ops::Range;
 /// The heap blocks in a segment: 8 MB, or 20,000 to 230,000 rows of typical tables.
 pub const SEGMENT_BLOCKS: u32 = 1024;
 const WORDS: usize = SEGMENT_BLOCKS as usize / 64;
+
+/// The length of a heap without the uninitialized blocks that a bulk load leaves at its end. They never become all-visible.
+/// Like later blocks, they have no rows for a snapshot that exists now.
+pub fn used_blocks(heap: Rel) -> u32 {
+    let blocks = heap.physical_blocks();
+    let is_unused = |block: &u32| SharedPage::lock(Page::read(heap, *block)).is_new();
+    blocks - (0..blocks).rev().take(SEGMENT_BLOCKS as usize).take_while(is_unused).count() as u32
+}
 
 /// The number of segments of a heap with this many blocks.
 pub fn segment_count(blocks: u32) -> u32 {

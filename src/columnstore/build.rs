@@ -31,7 +31,7 @@ pub fn fill(build: &Build) -> Result<u64, OrochiError> {
     if !refresh::is_possible(build.table) {
         return Ok(0);
     }
-    let heap_blocks = build.table.physical_blocks();
+    let heap_blocks = block_set::used_blocks(build.table);
     let segments = block_set::segment_count(heap_blocks);
     Directory::of(build.index).extend_to(segments)?;
     build_scan::report_phase(COPYING);

@@ -57,7 +57,7 @@ pub fn compare(table: Rel, store: &Store, snapshot: Snap) -> Result<Vec<Finding>
         reader: BlockReader::new(table),
         rows: HeapRows::new(table.descriptor(), &wanted),
     };
-    let (directory, heap_blocks) = (Directory::of(store.relation()), table.physical_blocks());
+    let (directory, heap_blocks) = (Directory::of(store.relation()), block_set::used_blocks(table));
     let mut findings = Vec::new();
     for number in 0..block_set::segment_count(heap_blocks) {
         let compared = Segment::read(table, directory, number, heap_blocks)

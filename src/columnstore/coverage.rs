@@ -6,12 +6,9 @@ use super::segment::Segment;
 use crate::pg::error::OrochiError;
 use crate::pg::{Rel, check_for_interrupts};
 
-/// A backoff from which a segment counts as changing too fast.
-const HIGH_BACKOFF: u16 = 2;
-
 /// Reads up to `limit` evenly spaced segments.
 pub fn sample(table: Rel, index: Rel, limit: u32) -> impl Iterator<Item = Result<Segment, OrochiError>> {
-    let (directory, heap_blocks) = (Directory::of(index), table.physical_blocks());
+    let (directory, heap_blocks) = (Directory::of(index), block_set::used_blocks(table));
     let segments = u64::from(block_set::segment_count(heap_blocks));
     let count = segments.min(limit.into());
     (0..count).map(move |step| {
@@ -51,7 +48,7 @@ impl Coverage {
         self.covered += covered;
         self.refreshable += u64::from(segment.refreshable_blocks());
         self.unvacuumed += u64::from(segment.unvacuumed_blocks());
-        if segment.entry.backoff >= HIGH_BACKOFF {
+        if segment.is_volatile() {
             self.volatile += blocks - covered;
         }
     }

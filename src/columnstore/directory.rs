@@ -6,10 +6,9 @@ use super::block_set::{BlockSet, SEGMENT_BLOCKS};
 use crate::columnar::stripe::extent::{self, Extent, TAG_BYTES};
 use crate::pg::Rel;
 use crate::pg::error::OrochiError;
-use crate::pg::index::index_pages;
+use crate::pg::index::index_pages::{self, Patch};
 use crate::pg::server::random;
 use bytemuck::{Pod, Zeroable};
-use std::mem::offset_of;
 use std::ops::Range;
 
 const METAPAGE: u32 = 0;
@@ -29,6 +28,22 @@ struct Metapage {
     next_stripe: u32,
     /// The first block of each run; 0 if it is not allocated.
     runs: [u32; RUNS],
+    padding: u32,
+    checksum: u64,
+}
+
+/// The checksum of a structure that ends with one. That of zeros is 0.
+fn checksum_of<T: Pod>(value: &T) -> u64 {
+    let covered = &bytemuck::bytes_of(value)[..size_of::<T>() - size_of::<u64>()];
+    if covered.iter().all(|byte| *byte == 0) { 0 } else { orochi_encoding::checksum(covered) }
+}
+
+/// Adds the words in which two versions of a structure differ.
+fn write_difference<T: Pod>(patch: &mut Patch, offset: usize, old: &T, new: &T) {
+    let [old, new] = [old, new].map(|value| bytemuck::bytes_of(value).as_chunks::<8>().0);
+    for (index, word) in new.iter().enumerate().filter(|(index, word)| **word != old[*index]) {
+        patch.write(offset + index * 8, word);
+    }
 }
 
 /// The stripe of a segment. All zeros means that nothing is cached.
@@ -59,6 +74,8 @@ pub struct Entry {
     pub excess_blocks: u16,
     /// The next refresh waits for 2 to this power times the naptime.
     pub backoff: u16,
+    /// Set by [`Directory::update`].
+    pub checksum: u64,
 }
 
 /// The number of rows from each block as a `u16`, and a checksum.
@@ -102,7 +119,9 @@ fn entry_offset(segment: u32) -> usize {
 pub fn initial_metapage() -> Vec<u8> {
     // TRUNCATE can rebuild an index in the same file, and sessions cache stripes by file and ID.
     let next_stripe = random::number() as u32;
-    bytemuck::bytes_of(&Metapage { magic: MAGIC, version: VERSION, next_stripe, runs: [0; RUNS] }).to_vec()
+    let mut metapage = Metapage { magic: MAGIC, version: VERSION, next_stripe, ..Metapage::zeroed() };
+    metapage.checksum = checksum_of(&metapage);
+    bytemuck::bytes_of(&metapage).to_vec()
 }
 
 /// The directory of an open columnstore index.
@@ -143,7 +162,28 @@ impl<'r> Directory<'r> {
                 hint: Some("Upgrade Orochi, or REINDEX the index."),
             });
         }
+        if metapage.checksum != checksum_of(&metapage) {
+            return Err(extent::corrupted(self.0, "a checksum mismatch in the metapage"));
+        }
         Ok(metapage)
+    }
+
+    fn update_metapage<R>(self, change: impl FnOnce(&mut Metapage) -> R) -> Result<R, OrochiError> {
+        index_pages::patch(self.0, METAPAGE, |page, patch| {
+            let old = self.parse_metapage(page)?;
+            let mut new = old;
+            let result = change(&mut new);
+            new.checksum = checksum_of(&new);
+            write_difference(patch, 0, &old, &new);
+            Ok(result)
+        })
+    }
+
+    fn verified(self, segment: u32, entry: Entry) -> Result<Entry, OrochiError> {
+        if entry.checksum != checksum_of(&entry) {
+            return Err(extent::corrupted(self.0, &format!("a checksum mismatch in the entry of segment {segment}")));
+        }
+        Ok(entry)
     }
 
     fn read_runs(self) -> Result<[u32; RUNS], OrochiError> {
@@ -181,7 +221,7 @@ impl<'r> Directory<'r> {
     }
 
     pub fn entry(self, segment: u32) -> Result<Entry, OrochiError> {
-        Ok(self.visit(segment, |entry| *entry)?.unwrap_or_default())
+        self.verified(segment, self.visit(segment, |entry| *entry)?.unwrap_or_default())
     }
 
     /// Changes an entry under an exclusive lock, and logs the words that differ. The directory must have the entry.
@@ -189,13 +229,11 @@ impl<'r> Directory<'r> {
         let number = segment / ENTRIES_PER_PAGE;
         let missing = || extent::corrupted(self.0, &format!("no directory page {number}"));
         index_pages::patch(self.0, self.locate(number)?.ok_or_else(missing)?, |page, patch| {
-            let old = self.entries(number, page)?[(segment % ENTRIES_PER_PAGE) as usize];
+            let old = self.verified(segment, self.entries(number, page)?[(segment % ENTRIES_PER_PAGE) as usize])?;
             let mut new = old;
             change(&mut new);
-            let [old, new] = [&old, &new].map(|entry| bytemuck::bytes_of(entry).as_chunks::<8>().0);
-            for (index, word) in new.iter().enumerate().filter(|(index, word)| **word != old[*index]) {
-                patch.write(entry_offset(segment) + index * 8, word);
-            }
+            new.checksum = checksum_of(&new);
+            write_difference(patch, entry_offset(segment), &old, &new);
             Ok(())
         })
     }
@@ -212,12 +250,14 @@ impl<'r> Directory<'r> {
         self.update(segment, |entry| entry.current = entry.current.and_not(&changed))
     }
 
-    /// Calls `visit` with each entry of the allocated runs, without a lock.
-    pub fn for_each_entry(self, mut visit: impl FnMut(&Entry)) -> Result<(), OrochiError> {
+    /// Calls `visit` with each segment of the allocated runs and its entry, without a lock.
+    pub fn for_each_entry(self, mut visit: impl FnMut(u32, &Entry)) -> Result<(), OrochiError> {
         for (run, first) in self.read_runs()?.into_iter().enumerate().filter(|(_, first)| *first != 0) {
             for (number, block) in pages_of(run).zip(first..) {
                 let entries = index_pages::read(self.0, block, |page| self.entries(number, page).map(<[_]>::to_vec))?;
-                entries.iter().for_each(&mut visit);
+                for (segment, entry) in (number * ENTRIES_PER_PAGE..).zip(entries) {
+                    visit(segment, &self.verified(segment, entry)?);
+                }
             }
         }
         Ok(())
@@ -239,17 +279,16 @@ impl<'r> Directory<'r> {
             for (number, block) in pages_of(run).zip(first..) {
                 index_pages::replace(self.0, block, &extent::tag(DIRECTORY_OWNER, number));
             }
-            let offset = offset_of!(Metapage, runs) + run * size_of::<u32>();
-            index_pages::patch(self.0, METAPAGE, |_, patch| patch.write(offset, &first.to_ne_bytes()));
+            self.update_metapage(|metapage| metapage.runs[run] = first)?;
         }
         Ok(())
     }
 
     pub fn new_stripe_id(self) -> Result<u32, OrochiError> {
-        index_pages::patch(self.0, METAPAGE, |page, patch| {
-            let id = self.parse_metapage(page)?.next_stripe % DIRECTORY_OWNER;
-            patch.write(offset_of!(Metapage, next_stripe), &(id + 1).to_ne_bytes());
-            Ok(id)
+        self.update_metapage(|metapage| {
+            let id = metapage.next_stripe % DIRECTORY_OWNER;
+            metapage.next_stripe = id + 1;
+            id
         })
     }
 }
@@ -260,7 +299,7 @@ mod unit {
 
     #[test]
     fn runs_cover_the_largest_heap() {
-        assert_eq!((size_of::<Entry>(), ENTRIES_PER_PAGE), (200, 40));
+        assert_eq!((size_of::<Entry>(), ENTRIES_PER_PAGE), (208, 39));
         for page in 0..=u32::MAX / SEGMENT_BLOCKS / ENTRIES_PER_PAGE {
             let (run, position) = run_of(page);
             assert!(run < RUNS);

@@ -1,13 +1,14 @@
 //! Checks of columnstore indexes for `orochi.health()`.
 
 use super::coverage::Coverage;
+use super::listing::{Listed, list};
 use super::{am, settings, vacuum_worker};
-use crate::monitor::health::{HealthRow, Status};
+use crate::monitor::health::{self, HealthRow, Status};
 use crate::pg::error::OrRaise;
-use crate::pg::pg_sys::Oid;
 use crate::pg::transaction::subtransaction;
-use crate::pg::{LockMode, OpenRel, compat, server, spi};
+use crate::pg::{LockMode, OpenRel, compat, server};
 
+const SUMMARY: &str = "columnstore indexes";
 const CHECK: &str = "columnstore index";
 const SAMPLED_SEGMENTS: u32 = 32;
 /// Below this coverage, most of a scan's time goes to the heap.
@@ -15,30 +16,14 @@ const LOW_COVERAGE: f64 = 0.5;
 /// A smaller heap is scanned in a few milliseconds anyway.
 const MIN_BLOCKS: u64 = 256;
 
-/// A standby has only the files of permanent tables.
-const INDEXES: &str = "SELECT i.oid, x.indrelid, i.oid::pg_catalog.regclass::text, x.indrelid::pg_catalog.regclass::text \
-    FROM pg_catalog.pg_am a JOIN pg_catalog.pg_class i ON i.relam = a.oid JOIN pg_catalog.pg_index x ON x.indexrelid = i.oid \
-    WHERE a.amname = 'columnstore' AND i.relkind = 'i' AND x.indisvalid \
-    AND (i.relpersistence = 'p' OR i.relpersistence = 'u' AND NOT pg_catalog.pg_is_in_recovery()) ORDER BY 1";
-
-struct Listed {
-    index: Oid,
-    table: Oid,
-    index_name: String,
-    table_name: String,
-}
-
 pub fn check(rows: &mut Vec<HealthRow>) {
-    let indexes = spi::rows(INDEXES, &[], |row| {
-        Some(Listed { index: row.value(1), table: row.value(2), index_name: row.value(3), table_name: row.value(4) })
-    });
+    let indexes = list();
     if indexes.is_empty() {
         return;
     }
-    let name = "columnstore indexes";
     if compat::snapshots_expire() {
         let row = HealthRow::new(
-            name,
+            SUMMARY,
             Status::Warn,
             "Columnstore indexes are not used, because old_snapshot_threshold is set.",
         );
@@ -46,7 +31,7 @@ pub fn check(rows: &mut Vec<HealthRow>) {
             row.hint("Remove the setting and restart the server. Run: ALTER SYSTEM RESET old_snapshot_threshold;"),
         );
     }
-    rows.push(HealthRow::new(name, Status::Ok, format!("Columnstore indexes in this database: {}.", indexes.len())));
+    rows.push(HealthRow::new(SUMMARY, Status::Ok, format!("Columnstore indexes in this database: {}.", indexes.len())));
     for listed in &indexes {
         let row = match subtransaction::probe(|| check_coverage(listed)) {
             Ok(row) => row,
@@ -78,44 +63,43 @@ fn check_coverage(listed: &Listed) -> Option<HealthRow> {
 
 /// The main cause of low coverage, and its remedy.
 fn explain(listed: &Listed, coverage: &Coverage) -> (String, String) {
-    let Listed { index_name, table_name, .. } = listed;
     let uncovered = coverage.blocks - coverage.covered;
-    let refresh = format!("SELECT orochi.columnstore_refresh({});", pgrx::spi::quote_literal(index_name));
-    let place = if server::in_recovery() { "On the primary, refresh" } else { "Refresh" };
-    if coverage.volatile * 2 > uncovered {
+    let oversized = uncovered - coverage.unvacuumed - coverage.refreshable;
+    let holder = oldest_holder().filter(|_| coverage.unvacuumed * 2 > uncovered);
+    if coverage.volatile * 2 > uncovered && holder.is_none() {
         let hint = "Scattered updates defeat the index. Drop it, and consider orochi.enable_heap_scan instead.";
         return ("Its blocks change faster than a refresh repays.".into(), hint.into());
     }
-    if coverage.unvacuumed * 2 > uncovered {
-        let cause = match oldest_holder() {
+    if coverage.unvacuumed >= coverage.refreshable.max(oversized) {
+        let cause = match holder {
             Some(pid) => {
                 format!("VACUUM cannot mark changed blocks all-visible while the transaction of process {pid} runs.")
             }
-            None if !vacuum_worker::is_allowed() => "Changed blocks need VACUUM, and autovacuum is off.".into(),
+            None if !vacuum_worker::is_allowed() || !listed.allows_vacuum => {
+                "Changed blocks need VACUUM, and autovacuum is off.".into()
+            }
             None => "Most blocks have changed since the last VACUUM.".into(),
         };
-        return (
-            cause,
-            format!("End old transactions, and vacuum the table. Run: VACUUM (INDEX_CLEANUP on) {table_name};"),
-        );
+        let table = &listed.table_name;
+        return (cause, format!("End old transactions, and vacuum the table. Run: VACUUM (INDEX_CLEANUP on) {table};"));
     }
-    let cause = if coverage.refreshable * 2 <= uncovered {
+    if oversized > coverage.refreshable {
         return ("Its values exceed the size limit of stripes.".into(), "Leave wide columns out of the index.".into());
-    } else if settings::maintenance_enabled() {
+    }
+    let cause = if settings::maintenance_enabled() {
         "The other blocks are waiting for a refresh."
     } else {
         "The other blocks need a refresh, and orochi.columnstore_maintenance_enabled is off."
     };
-    (cause.into(), format!("{place} the index. Run: {refresh}"))
+    let action = if server::in_recovery() { "On the primary, refresh" } else { "Refresh" };
+    let index = pgrx::spi::quote_literal(&listed.index_name);
+    (cause.into(), format!("{action} the index. Run: SELECT orochi.columnstore_refresh({index});"))
 }
 
 /// The session that has had the oldest snapshot or transaction for over a minute, if the caller may see it.
 fn oldest_holder() -> Option<i32> {
-    spi::one(
-        "SELECT pid FROM pg_catalog.pg_stat_activity WHERE datname = pg_catalog.current_database() \
-         AND backend_type = 'client backend' AND pid <> pg_catalog.pg_backend_pid() \
-         AND (backend_xmin IS NOT NULL OR backend_xid IS NOT NULL) \
-         AND xact_start < pg_catalog.clock_timestamp() - interval '1 minute' ORDER BY xact_start LIMIT 1",
-        &[],
-    )
+    const QUERY: &str = "SELECT pid FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid() \
+        AND backend_type = 'client backend' AND (backend_xmin IS NOT NULL OR backend_xid IS NOT NULL) \
+        AND xact_start < clock_timestamp() - interval '1 minute' ORDER BY xact_start LIMIT 1";
+    health::rows(QUERY, |row| row.get(1)).pop()
 }

@@ -4,13 +4,14 @@
 
 use super::coverage::Coverage;
 use super::directory::Directory;
+use super::listing::{Listed, list};
 use super::refresh::{self, DUE_SHARE, MAX_BACKOFF, Refresher};
 use super::segment::Segment;
 use super::{am, block_set, settings, vacuum_worker};
 use crate::columnar::mover::throttle::Throttle;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
-use crate::pg::{LockMode, OpenRel, server, spi};
+use crate::pg::{LockMode, OpenRel, server};
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
 use crate::workers::needs;
 use std::cell::{Cell, RefCell};
@@ -34,17 +35,6 @@ const MIN_VACUUM_BLOCKS: u64 = 8;
 thread_local! {
     static STATES: RefCell<HashMap<Oid, State>> = RefCell::default();
     static AWAITS_VACUUM: Cell<bool> = const { Cell::new(false) };
-}
-
-/// An index, with the statistics of its table.
-struct Listed {
-    index: Oid,
-    table: Oid,
-    name: String,
-    writes: i64,
-    /// Changes with each VACUUM and rewrite.
-    generation: i64,
-    allows_vacuum: bool,
 }
 
 /// What the job remembers of an index.
@@ -102,27 +92,6 @@ pub fn register() {
 
 fn interval() -> Duration {
     if AWAITS_VACUUM.get() { settings::naptime().min(VACUUM_POLL_INTERVAL) } else { settings::naptime() }
-}
-
-fn list() -> Vec<Listed> {
-    const QUERY: &str = "SELECT i.oid, t.oid, i.relname::text, \
-        pg_stat_get_tuples_inserted(t.oid) + pg_stat_get_tuples_updated(t.oid) + pg_stat_get_tuples_deleted(t.oid), \
-        pg_stat_get_vacuum_count(t.oid) + pg_stat_get_autovacuum_count(t.oid) + i.relfilenode::int8, \
-        coalesce((SELECT option_value::bool FROM pg_catalog.pg_options_to_table(t.reloptions) \
-            WHERE option_name = 'autovacuum_enabled'), true) \
-        FROM pg_catalog.pg_am a JOIN pg_catalog.pg_class i ON i.relam = a.oid \
-        JOIN pg_catalog.pg_index x ON x.indexrelid = i.oid JOIN pg_catalog.pg_class t ON t.oid = x.indrelid \
-        WHERE a.amname = 'columnstore' AND i.relkind = 'i' AND i.relpersistence <> 't' AND x.indisvalid ORDER BY 1";
-    spi::rows(QUERY, &[], |row| {
-        Some(Listed {
-            index: row.value(1),
-            table: row.value(2),
-            name: row.value(3),
-            writes: row.value(4),
-            generation: row.value(5),
-            allows_vacuum: row.value(6),
-        })
-    })
 }
 
 fn run(context: &JobContext) -> Result<JobReport, JobError> {
@@ -195,7 +164,7 @@ impl State {
             Pass { is_quiet, ..Pass::default() }
         });
         self.has_more = true;
-        let what = format!("refreshing columnstore index \"{}\"", listed.name);
+        let what = format!("refreshing columnstore index {}", listed.index_name);
         let step = || context.attempt(&what, || advance(listed, &mut pass, deadline, report).or_raise());
         let outcome = self.pace.measure_step(step);
         context.progress();
@@ -255,7 +224,7 @@ fn advance(
     if !am::is_columnstore(index) || !index.is_valid_index() || !refresh::is_possible(table) {
         return Ok(Outcome::Complete);
     }
-    let (directory, heap_blocks) = (Directory::of(index), table.physical_blocks());
+    let (directory, heap_blocks) = (Directory::of(index), block_set::used_blocks(table));
     let mut refresher = None;
     while pass.next_segment < block_set::segment_count(heap_blocks) {
         let segment = Segment::read(table, directory, pass.next_segment, heap_blocks)?;

@@ -6,7 +6,7 @@
 //! - [`directory`], [`block_set`], [`space`]: the pages of the index. [`segment`]: the state of one segment.
 //! - [`am`], [`build`], [`statements`]: index callbacks and DDL. [`refresh`]: copies a segment.
 //! - [`scan`], [`heap_rows`]: reading.
-//! - [`maintenance`], [`vacuum_worker`]: background refreshes.
+//! - [`listing`], [`maintenance`], [`vacuum_worker`]: background refreshes.
 //! - [`coverage`], [`health`], [`check`], [`sql`]: inspection.
 
 pub mod am;
@@ -17,6 +17,7 @@ pub mod coverage;
 mod directory;
 mod health;
 pub mod heap_rows;
+mod listing;
 mod maintenance;
 mod pause;
 mod refresh;

@@ -6,14 +6,14 @@ use crate::pg::{LockMode, check_for_interrupts, storage::locks::Lock};
 /// The `objsubid` of `pg_advisory_lock(int, int)`.
 const TWO_KEYS: u16 = 2;
 /// The first key of the advisory locks.
-const KEY: u32 = 111_000;
+const KEY: u32 = 7_000_000;
 
 /// The values are the second key.
 #[derive(Clone, Copy)]
 pub enum Point {
     /// A scan has read the visibility map, but not the directory.
     BetweenMapAndDirectory = 1,
-    /// A refresh has its snapshot, but has copied nothing.
+    /// A refresh has read the visibility map, but has copied nothing.
     BeforeCopy = 2,
     /// A refresh has written its stripe, but not published it.
     BeforePublish = 3,

@@ -37,7 +37,16 @@ fn waiting_period(entry: &Entry) -> i64 {
     (settings::naptime().as_micros() as i64) << entry.backoff.min(MAX_BACKOFF)
 }
 
+fn is_recent(entry: &Entry, now: i64) -> bool {
+    now.saturating_sub(entry.refreshed_at) < REPAYING_PERIODS * waiting_period(entry)
+}
+
 impl Segment {
+    /// Whether the segment's last refreshes have not repaid their cost.
+    pub(super) fn is_volatile(&self) -> bool {
+        self.entry.backoff >= 2 && is_recent(&self.entry, clock_timestamp())
+    }
+
     /// Whether the segment was refreshed too recently for another background refresh.
     pub(super) fn is_waiting(&self) -> bool {
         (0..waiting_period(&self.entry)).contains(&clock_timestamp().saturating_sub(self.entry.refreshed_at))
@@ -47,8 +56,9 @@ impl Segment {
 /// The backoff after a refresh of the entry: it grows while stripes lose their blocks soon.
 fn next_backoff(old: &Entry, now: i64) -> u16 {
     let lost = u32::from(old.copied_blocks).saturating_sub(old.current.count());
-    let is_recent = now.saturating_sub(old.refreshed_at) < REPAYING_PERIODS * waiting_period(old);
-    if lost > 0 && is_recent { old.backoff.saturating_add(1).min(MAX_BACKOFF) } else { old.backoff / 2 }
+    // A growing table always loses its last block.
+    let has_lost_many = f64::from(lost) > 2.0 + DUE_SHARE * f64::from(old.copied_blocks);
+    if has_lost_many && is_recent(old, now) { old.backoff.saturating_add(1).min(MAX_BACKOFF) } else { old.backoff / 2 }
 }
 
 /// The result of reading a segment.
@@ -89,7 +99,20 @@ impl<'r> Refresher<'r> {
             return Err(OrochiError::Internal("cannot refresh a columnstore index without a snapshot".into()));
         }
         directory.extend_to(block_set::segment_count(heap_blocks))?;
-        Ok(Self { space: Space::survey(table, directory)?, ..Self::for_build(table, directory) })
+        let mut refresher = Self { space: Space::survey(table, directory)?, ..Self::for_build(table, directory) };
+        refresher.clear_truncated_segments(heap_blocks)?;
+        Ok(refresher)
+    }
+
+    /// Retires the stripes of segments that VACUUM has cut off the heap.
+    fn clear_truncated_segments(&mut self, heap_blocks: u32) -> Result<(), OrochiError> {
+        for number in block_set::segment_count(heap_blocks)..self.space.used_segments() {
+            let segment = Segment::read(self.table, self.directory, number, heap_blocks)?;
+            if segment.entry.row_count > 0 && self.can_refresh(&segment) {
+                self.refresh(&segment)?;
+            }
+        }
+        Ok(())
     }
 
     /// False while a snapshot may still read the segment's previous stripe.
@@ -100,7 +123,6 @@ impl<'r> Refresher<'r> {
     /// Replaces the stripe of a segment, and returns the number of rows in the new one.
     pub fn refresh(&mut self, segment: &Segment) -> Result<u32, OrochiError> {
         let blocks = segment.blocks.clone();
-        pause::at(Point::BeforeCopy);
         let copied = self.copy(blocks.clone())?;
         let new = self.write(copied)?;
         let retired = segment.entry.stripe_blocks();
@@ -129,6 +151,7 @@ impl<'r> Refresher<'r> {
         let mut copied = Copied { builder, counts: RowCounts::new(), blocks: BlockSet::default(), excess: None };
         // The map only saves reading pages that are unlikely to qualify.
         let mut candidates = BlockSet::all_visible(self.table, blocks.clone());
+        pause::at(Point::BeforeCopy);
         while !candidates.is_empty() && copied.excess.is_none() {
             delay_point();
             let pages = self.rows.refill();
@@ -186,7 +209,7 @@ impl<'r> Refresher<'r> {
         let pages = extent::pages_for(stripe.pieces.iter().map(|piece| piece.len() as u64).sum());
         let entry = Entry {
             stripe_id: self.directory.new_stripe_id()?,
-            first_block: self.space.allocate(self.directory.index(), pages),
+            first_block: self.space.allocate(self.table, self.directory.index(), pages),
             stripe_bytes: stripe.summary.len,
             footer_offset: stripe.summary.footer_offset,
             footer_len: stripe.summary.footer_len,

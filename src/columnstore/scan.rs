@@ -26,14 +26,17 @@ pub fn open_index<'r>(table: Rel<'r>, index: Oid, wanted: &[bool]) -> Option<Sto
     let is_usable = am::is_columnstore(index.rel())
         && index.rel().is_valid_index()
         && refresh::is_possible(table)
-        && missing_columns(index.rel(), wanted).is_empty();
+        // A serializable writer checks for readers before it clears the visibility map, so only the heap shows a conflict.
+        && !state::is_serializable()
+        && missing_columns(table, index.rel(), wanted).is_empty();
     is_usable.then(|| Store::of_index(table, index))
 }
 
 /// The wanted columns that an index lacks, counted from 0.
-pub fn missing_columns(index: Rel, wanted: &[bool]) -> Vec<usize> {
-    let indexed = am::indexed_columns(index);
-    (0..wanted.len()).filter(|column| wanted[*column] && indexed.get(*column) != Some(&true)).collect()
+pub fn missing_columns(table: Rel, index: Rel, wanted: &[bool]) -> Vec<usize> {
+    let (indexed, attributes) = (am::indexed_columns(index), table.descriptor().attributes());
+    let is_read = |column: &usize| wanted[*column] && !attributes[*column].attisdropped;
+    (0..wanted.len()).filter(is_read).filter(|column| indexed.get(*column) != Some(&true)).collect()
 }
 
 pub struct HeapScan {
@@ -66,7 +69,7 @@ pub struct SharedScan {
 
 impl SharedScan {
     pub fn new(table: Rel) -> Self {
-        Self { heap_blocks: table.physical_blocks(), claimed: AtomicUsize::new(0) }
+        Self { heap_blocks: block_set::used_blocks(table), claimed: AtomicUsize::new(0) }
     }
 
     pub fn restart(&self) {
@@ -89,9 +92,7 @@ impl HeapScan {
         let wanted = filter.columns().unwrap_or_default();
         heap::note_serializable_read(table, snapshot);
         table_stats::count_scan(table);
-        // A serializable writer checks for readers before it clears the visibility map, so only the heap shows a conflict.
-        let index = index.filter(|_| snapshot.is_plain() && !state::is_serializable());
-        let index = index.and_then(|index| open_index(table, index, &wanted));
+        let index = index.filter(|_| snapshot.is_plain()).and_then(|index| open_index(table, index, &wanted));
         index.iter().for_each(|index| table_stats::count_scan(index.relation()));
         Self {
             table,
@@ -99,7 +100,7 @@ impl HeapScan {
             filter,
             index,
             reader: BlockReader::new(table),
-            heap_blocks: table.physical_blocks(),
+            heap_blocks: block_set::used_blocks(table),
             claimed: 0,
             shared: None,
             stripe: None,

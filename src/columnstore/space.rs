@@ -15,6 +15,7 @@ pub struct Space {
     /// All snapshots see earlier transactions as finished.
     horizon: u64,
     has_warned_standbys: bool,
+    used_segments: u32,
 }
 
 impl Space {
@@ -24,12 +25,20 @@ impl Space {
         let next = server::next_transaction_id();
         let mut space = Self { horizon: next - u64::from((next as u32).wrapping_sub(oldest)), ..Self::default() };
         let mut used = directory.own_blocks()?;
-        directory.for_each_entry(|entry| {
+        directory.for_each_entry(|segment, entry| {
+            if entry.row_count > 0 {
+                space.used_segments = segment + 1;
+            }
             let retired = (!space.has_released(entry)).then(|| entry.retired());
             used.extend(retired.into_iter().chain([entry.stripe_blocks()]).filter(|blocks| !blocks.is_empty()));
         })?;
         space.gaps = gaps(used, directory.index().physical_blocks());
         Ok(space)
+    }
+
+    /// The number of segments up to the last one that has a stripe.
+    pub fn used_segments(&self) -> u32 {
+        self.used_segments
     }
 
     /// Whether no snapshot can read the entry's previous stripe. An entry has room for only one, so it is not refreshed before.
@@ -38,13 +47,13 @@ impl Space {
     }
 
     /// Returns the first of some consecutive blocks.
-    pub fn allocate(&mut self, index: Rel, count: u32) -> u32 {
+    pub fn allocate(&mut self, table: Rel, index: Rel, count: u32) -> u32 {
         let fitting = self.gaps.iter_mut().filter(|gap| gap.len() >= count as usize);
         let Some(gap) = fitting.min_by_key(|gap| gap.len()) else {
             return index_pages::extend_by(index, count);
         };
         if !std::mem::replace(&mut self.has_warned_standbys, true) {
-            horizon::log_recovery_conflict_at_horizon(index);
+            horizon::log_recovery_conflict_at_horizon(table);
         }
         gap.start += count;
         gap.start - count

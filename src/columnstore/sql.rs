@@ -114,16 +114,28 @@ fn columnstore_refresh(relation: RegClass) -> i64 {
 }
 
 fn refresh_all(table: Rel, index: Rel) -> Result<i64, OrochiError> {
-    let (directory, heap_blocks) = (Directory::of(index), table.physical_blocks());
+    let (directory, heap_blocks) = (Directory::of(index), block_set::used_blocks(table));
     let mut refresher = Refresher::new(table, directory, heap_blocks)?;
     let mut refreshed = 0;
+    let mut skipped = 0;
     for number in 0..block_set::segment_count(heap_blocks) {
         check_for_interrupts();
         let segment = Segment::read(table, directory, number, heap_blocks)?;
-        if segment.refreshable_blocks() > 0 && refresher.can_refresh(&segment) {
+        if segment.refreshable_blocks() == 0 {
+            continue;
+        }
+        if refresher.can_refresh(&segment) {
             refresher.refresh(&segment)?;
             refreshed += 1;
+        } else {
+            skipped += 1;
         }
+    }
+    if skipped > 0 {
+        let name = index.name();
+        notice!(
+            "skipping {skipped} segments of index \"{name}\", because a transaction is older than their last refresh"
+        );
     }
     if refreshed > 0 {
         table.invalidate();

@@ -2,9 +2,9 @@
 
 use super::am;
 use crate::pg::access::heap_vacuum::LockedHeap;
-use crate::pg::catalog::RelKind;
+use crate::pg::catalog::{RelKind, lookup};
 use crate::pg::node::parse_tree::{self, Utility};
-use crate::pg::node::{NodeRef, Ref, c_string, field, items};
+use crate::pg::node::{NodeRef, Ref, c_string, child, field, items};
 use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::pg_sys::{AlterTableStmt, AlterTableType, IndexStmt, NodeTag, Oid};
 use crate::pg::server::identity::CurrentUser;
@@ -53,14 +53,17 @@ fn before_create_index(create: Ref<IndexStmt>) {
     if !create.whereClause.is_null() {
         am::unsupported("WHERE clauses").raise();
     }
-    if items!(create.indexParams, IndexElem).any(|column| !column.expr.is_null()) {
+    let is_computed =
+        |expression: NodeRef| !matches!(expression.tag(), NodeTag::T_ColumnRef | NodeTag::T_CollateClause);
+    if items!(create.indexParams, IndexElem).filter_map(|column| child!(column.expr)).any(is_computed) {
         am::unsupported("expressions").raise();
     }
     // PostgreSQL reports the errors.
     let Some(table) = parse_tree::relation(field!(create.relation)).filter(|table| server::owns(*table)) else {
         return;
     };
-    if state::is_read_only() || server::binary_upgrade() {
+    let exists = c_string!(create.idxname).and_then(|name| lookup::relation_in(lookup::relation_schema(table), name));
+    if exists.is_some() || create.unique || state::is_read_only() || server::binary_upgrade() {
         return;
     }
     let is_recursive = field!(create.relation).is_some_and(|name| name.inh);
@@ -96,7 +99,7 @@ fn before_create_index(create: Ref<IndexStmt>) {
             PgLogLevel::NOTICE,
             format!("columnstore index will not cover the changed blocks of table \"{name}\" yet"),
             "They need VACUUM, which cannot run in this transaction.",
-            "Background maintenance adds them later.",
+            "Wait for background maintenance, or run VACUUM and then orochi.columnstore_refresh().",
         );
     }
 }
@@ -108,7 +111,9 @@ fn vacuum_if_needed(table: Oid) -> bool {
     let is_needed = heap.changed_pages().saturating_mul(VACUUM_RATIO) > heap.rel().physical_blocks();
     // VACUUM must not meet the transaction's own changes, nor the pins of its open scans.
     let is_possible = !state::is_block() && !state::has_written() && heap.rel().reference_count() == 1;
-    if is_needed && is_possible && server::owns(table) && !heap.rel().is_temporary() {
+    if is_needed && is_possible && server::owns(table) {
+        // Rows become all-visible only once their commit is flushed, which a later asynchronous commit can delay.
+        server::replication::flush_wal();
         as_owner(heap.rel().owner(), || heap.vacuum(false));
     }
     heap.unlock();

@@ -279,7 +279,7 @@ pub unsafe extern "C-unwind" fn get_relation_info(
             scans::groups::consider(root, rel);
         }
         if !(*rel).indexlist.is_null() && (*(*(*root).parse).rtable).length > 1 {
-            planner::join_sizes::composite_keys::describe(root, relation, rel);
+            planner::join_sizes::composite_keys::describe(root, rel);
         }
         if !(*rel).indexlist.is_null() && am::is_in_use() {
             execution::packed_scan::planning::restrict_paths(relation, rel);

@@ -4,9 +4,10 @@ use super::decorrelation::{self, Form, Planner, is_cheaper};
 use super::row_order::may_be_columnar;
 use super::{cte_inlining, cursor_needs, settings};
 use crate::execution;
+use crate::execution::heap_planning::is_scanned_in_batches;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::node::{Command, Ref, field};
-use crate::pg::pg_sys::{ParamListInfo, PlannedStmt, Query};
+use crate::pg::pg_sys::{ParamListInfo, PlannedStmt, Query, RangeTblEntry};
 use pgrx::pg_guard;
 
 /// Planning again takes about this many cost units per range table entry, times a safety factor.
@@ -15,6 +16,12 @@ const MIN_COST_PER_ENTRY: f64 = 400.0;
 /// Rows that are locked or updated can be rechecked one by one, with the plan's nodes.
 fn only_reads(levels: &[Ref<Query>]) -> bool {
     levels.iter().all(|level| matches!(level.command(), Command::Select | Command::Insert) && level.rowMarks.is_null())
+}
+
+fn reads_expensive_tables(statement: Ref<Query>) -> bool {
+    let mut tables =
+        statement.levels().into_iter().flat_map(|level| level.entries()).filter_map(|entry| entry.relation());
+    tables.any(decorrelation::has_expensive_lookups)
 }
 
 /// A copy of the statement if it may have other forms, and otherwise null.
@@ -30,7 +37,9 @@ pub unsafe extern "C-unwind" fn copy_if_any(query: *mut Query) -> *mut Query {
     let entries = || levels.iter().flat_map(|&level| level.entries());
     let has_others = levels.iter().any(|level| level.hasSubLinks || level.hasTargetSRFs || !level.cteList.is_null())
         || entries().any(|entry| entry.lateral);
-    if has_aggregates || (has_others && entries().any(may_be_columnar)) {
+    let is_vectorized =
+        |entry: Ref<RangeTblEntry>| may_be_columnar(entry) || entry.relation().is_some_and(is_scanned_in_batches);
+    if has_aggregates || (has_others && entries().any(is_vectorized)) {
         statement.copy().raw()
     } else {
         std::ptr::null_mut()
@@ -105,7 +114,9 @@ pub unsafe extern "C-unwind" fn cheapest(
     let is_analytical = execution::planning::has_scans() && only_reads(&search.query.levels());
     if settings::enable_joined_subqueries() {
         let original = search.query;
-        if decorrelation::has_any(original) {
+        // Lookups in heaps are cheap, so a short transaction should not pay for further plans.
+        let is_promising = || is_analytical && search.is_worthwhile() || reads_expensive_tables(original);
+        if decorrelation::has_any(original) && is_promising() {
             for form in [Form::Lateral, Form::Grouped, Form::Restricted] {
                 if let Some(other) = decorrelation::alternative(original, form) {
                     search.consider(other, Some(form));

@@ -1,11 +1,11 @@
 //! Removes grouping expressions that other keys determine. `GROUP BY day, extract(year FROM day)` groups by `day` alone, and
 //! computes the year once per group.
 
-use crate::columnar::am;
+use crate::execution::heap_planning::is_scanned_in_batches;
 use crate::pg::catalog::{self, BuiltinType};
+use crate::pg::compat;
 use crate::pg::node::{NodeRef, Ref, View, field, items, set};
-use crate::pg::pg_sys::{Oid, Query, RangeTblEntry, SortGroupClause};
-use crate::pg::{OpenRel, compat};
+use crate::pg::pg_sys::{Oid, Query, SortGroupClause};
 use pgrx::pg_guard;
 
 /// Types whose equal values are identical. A function could tell 1.0 from 1.00, or 0 from -0.
@@ -27,7 +27,7 @@ pub fn may_concern(query: Ref<Query>) -> bool {
         && !query.hasTargetSRFs
 }
 
-/// Changes all levels that group a columnar table.
+/// Changes all levels that group a table with a vectorized scan.
 ///
 /// # Safety
 /// `statement` must be a rewritten query that the planner may modify.
@@ -59,7 +59,7 @@ fn independent_keys(query: Ref<Query>) -> Option<Vec<NodeRef>> {
     let independent: Vec<_> =
         keys.iter().filter(|(_, key)| !is_dependent(*key)).map(|(clause, _)| clause.node()).collect();
     let applies = independent.len() < keys.len()
-        && query.entries().any(is_columnar)
+        && query.entries().any(|entry| entry.relation().is_some_and(is_scanned_in_batches))
         && !query.node().contains(&mut |node| matches!(node.view(), View::GroupingFunc(_)));
     applies.then_some(independent)
 }
@@ -71,8 +71,4 @@ fn expression(query: Ref<Query>, clause: Ref<SortGroupClause>) -> Option<NodeRef
     column
         .and_then(|column| compat::group_expressions(query.entry(column.varno)?)?.member(column.varattno.into()))
         .or(Some(value))
-}
-
-fn is_columnar(entry: Ref<RangeTblEntry>) -> bool {
-    entry.is_relation() && OpenRel::locked(entry.relid).is_some_and(|table| am::is_columnar(table.rel()))
 }

@@ -10,6 +10,7 @@ use crate::execution::explain_fallback;
 use crate::pg::error::OrRaise;
 use crate::pg::executor::{CustomNode, Explain, NodeExplain};
 use crate::pg::node::construct;
+use crate::pg::transaction::state::is_serializable;
 use crate::pg::{LockMode, OpenRel};
 use std::ffi::CString;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -62,14 +63,18 @@ fn explain_columnstore(scan: ColumnarScan, filter: &ZoneFilter, out: NodeExplain
     const SAMPLED_SEGMENTS: u32 = 256;
     let show = |label, text: String| out.text(label, &CString::new(text).unwrap_or_default());
     let table = scan.table();
-    let Some(index) = scan.columnstore() else {
+    let Some(index) = scan.columnstore().filter(|_| !is_serializable()) else {
         let indexes = table.index_oids().into_iter().map(|index| OpenRel::index(index, LockMode::AccessShare));
         let indexes = indexes.filter(|index| am::is_columnstore(index.rel()) && index.rel().is_valid_index());
-        let lacking = indexes.map(|index| (missing_columns(index.rel(), filter.columns()), index.rel().name()));
+        let lacking = indexes.map(|index| (missing_columns(table, index.rel(), filter.columns()), index.rel().name()));
         if let Some((columns, name)) = lacking.min_by_key(|(columns, _)| columns.len()) {
             let columns = Vec::from_iter(columns.into_iter().map(|column| table.sql_column(column as i16 + 1)));
             show(c"Unused Columnstore Index", name);
-            show(c"Missing Columns", columns.join(", "));
+            if !columns.is_empty() {
+                show(c"Missing Columns", columns.join(", "));
+            } else if is_serializable() {
+                show(c"Reason", "the transaction is serializable".into());
+            }
         }
         return;
     };

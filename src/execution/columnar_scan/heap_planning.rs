@@ -6,6 +6,7 @@
 use super::alternatives::choose_hashed;
 use super::estimate::{self, EVERYTHING, Estimate};
 use super::planning::{self, BATCH_ROW_COST, PATH_TYPE, ScanPayload, is_seqscan};
+use crate::columnar;
 use crate::columnstore::coverage::{self, Coverage};
 use crate::columnstore::{am, scan};
 use crate::execution::batch_path::{can_project, string_cost, unparameterized, vectorizable};
@@ -68,6 +69,14 @@ pub fn may_concern() -> bool {
 #[inline]
 pub fn has_index(rel: PlannerRel) -> bool {
     am::is_in_use() && items!(rel.indexlist, IndexOptInfo).any(|index| am::is_planned_columnstore(&index))
+}
+
+/// Whether a locked table is columnar, or a heap that would get a vectorized scan in any statement.
+pub fn is_scanned_in_batches(table: Oid) -> bool {
+    let Some(open) = OpenRel::locked(table) else { return false };
+    let is_enabled = || settings::enable_columnar_scan() && open.rel().is_heap() && !catalog::is_builtin(table);
+    columnar::am::is_columnar(open.rel())
+        || is_enabled() && (settings::enable_heap_scan() || am::is_indexed(open.rel()))
 }
 
 /// What a scan will read from a columnstore index.

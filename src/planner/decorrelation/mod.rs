@@ -21,6 +21,7 @@ pub use level::{REWRITES, rewritten};
 pub use rewrite::{alternative, has_any};
 
 use crate::columnar::am;
+use crate::execution::heap_planning::is_scanned_in_batches;
 use crate::pg::catalog::{label, unsharded};
 use crate::pg::node::{Command, Ref};
 use crate::pg::pg_sys::ffi::pg_guard_ffi_boundary;
@@ -99,8 +100,13 @@ pub unsafe fn is_cheaper(a: *mut PlannedStmt, b: *mut PlannedStmt) -> bool {
     cost(a) < cost(b)
 }
 
+/// Whether one scan of a locked table may cost less than a lookup per outer row.
+fn may_prefer_scans(relation: Oid) -> bool {
+    has_expensive_lookups(relation) || is_scanned_in_batches(relation)
+}
+
 /// Whether a locked table is columnar or may be on other nodes, so that a lookup per outer row is slow.
-fn has_expensive_lookups(relation: Oid) -> bool {
+pub fn has_expensive_lookups(relation: Oid) -> bool {
     let distributed = |open: &OpenRel| {
         open.rel().is_partitioned() && label::get(relation, 0, label::DISTRIBUTED).is_some()
             || unsharded::is_remote(relation)

@@ -3,7 +3,7 @@
 use super::restriction::restriction;
 use super::safety::is_count;
 use super::subquery::{Correlated, shares_ctes};
-use super::{Form, has_expensive_lookups};
+use super::{Form, may_prefer_scans};
 use crate::pg::node::build::coalesce;
 use crate::pg::node::{
     EntryKind, JoinKind, NodeList, NodeRef, Ref, bigint, c_string, child, children, construct, field, items, make,
@@ -16,16 +16,12 @@ use std::ffi::CStr;
 /// The alias of a grouped subquery.
 pub const GROUPED: &CStr = c"grouped";
 
-/// Whether an unplanned statement has correlated aggregates that can be joined, and reads a columnar or distributed table.
+/// Whether an unplanned statement has correlated aggregates that can be joined, and reads a distributed table or one with a vectorized scan.
 pub fn has_any(statement: Ref<Query>) -> bool {
     let levels = statement.levels();
     let skips_outputs = has_grouping_sets(&levels);
     levels.iter().any(|level| !correlated_in(*level, skips_outputs).is_empty())
-        && levels
-            .iter()
-            .flat_map(|level| level.entries())
-            .filter_map(|entry| entry.relation())
-            .any(has_expensive_lookups)
+        && levels.iter().flat_map(|level| level.entries()).filter_map(|entry| entry.relation()).any(may_prefer_scans)
 }
 
 /// A copy of an unplanned statement with those subqueries joined; `None` if it would equal another form.

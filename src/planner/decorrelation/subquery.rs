@@ -1,6 +1,6 @@
 //! Recognizes subqueries that can be decorrelated.
 
-use super::has_expensive_lookups;
+use super::may_prefer_scans;
 use super::safety::{cannot_fail, cannot_fail_in_groups};
 use crate::pg::catalog::collation::equal_by_bytes;
 use crate::pg::catalog::equality::is_default_equality;
@@ -123,7 +123,7 @@ fn is_plain(query: Ref<Query>) -> bool {
         && clauses.iter().all(|clause| clause.is_null())
 }
 
-/// Whether a query reads only tables and CTEs. If there are tables, one must have expensive lookups.
+/// Whether a query reads only tables and CTEs. If there are tables, one must be worth scanning.
 fn reads_tables(query: Ref<Query>) -> bool {
     let is_plain = query.entries().all(|entry| match entry.kind() {
         EntryKind::Relation => entry.tablesample.is_null(),
@@ -132,7 +132,7 @@ fn reads_tables(query: Ref<Query>) -> bool {
         _ => false,
     });
     let mut tables = query.entries().filter_map(|entry| entry.relation()).peekable();
-    is_plain && (tables.peek().is_none() || tables.any(has_expensive_lookups))
+    is_plain && (tables.peek().is_none() || tables.any(may_prefer_scans))
 }
 
 /// Whether a query itself reads every CTE that its subquery does, so that decorrelation computes no additional rows of them.

@@ -5,12 +5,12 @@
 //! partsupp. In queries with columnar tables, such a key is presented to the planner as a foreign key, which gives a
 //! combined selectivity of `1/n`.
 
-use crate::columnar::am;
+use crate::execution::heap_planning::{self, is_scanned_in_batches};
+use crate::pg::OidExt;
 use crate::pg::catalog::operators;
 use crate::pg::memory::stack;
 use crate::pg::node::{JoinKind, NodeRef, Ref, View, child, items, nodes};
 use crate::pg::pg_sys::{self, AttrNumber, Index, IndexOptInfo, Oid, PlannerInfo, RelOptInfo};
-use crate::pg::{OidExt, OpenRel};
 use crate::planner::decorrelation;
 use pgrx::pg_guard;
 
@@ -26,7 +26,7 @@ struct Equality {
 /// # Safety
 /// The arguments must be those of `get_relation_info_hook`.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn describe(root: *mut PlannerInfo, relation: Oid, rel: *mut RelOptInfo) {
+pub unsafe extern "C-unwind" fn describe(root: *mut PlannerInfo, rel: *mut RelOptInfo) {
     // SAFETY: both belong to the query that is being planned, and core has just filled in the relation's indexes.
     let (root, rel) = unsafe { (Ref::of(root), Ref::of(rel)) };
     let keys: Vec<_> = items!(rel.indexlist, IndexOptInfo).filter(|index| is_key(*index)).collect();
@@ -39,23 +39,19 @@ pub unsafe extern "C-unwind" fn describe(root: *mut PlannerInfo, relation: Oid, 
     if equalities.len() < 2 {
         return;
     }
-    let is_own_columnar = is_columnar(relation);
+    let is_analytical = heap_planning::may_concern();
     for index in keys {
         for other in partners(&equalities, rel.relid) {
             let Some(entry) = query.entry(other.cast_signed()) else { continue };
             if !decorrelation::is_grouped(entry)
                 && let Some(columns) = matched(&equalities, (rel.relid, index.key_columns()), other)
-                && (is_own_columnar || entry.relation().is_some_and(is_columnar))
+                && (is_analytical || entry.relation().is_some_and(is_scanned_in_batches))
                 && !root.has_foreign_key(other, rel.relid)
             {
                 root.assume_foreign_key(other, rel.relid, &columns);
             }
         }
     }
-}
-
-fn is_columnar(relation: Oid) -> bool {
-    OpenRel::locked(relation).is_some_and(|relation| am::is_columnar(relation.rel()))
 }
 
 /// Whether an index is unique, not partial, and on several plain columns.

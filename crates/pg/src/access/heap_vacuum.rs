@@ -86,7 +86,7 @@ impl LockedHeap {
     }
 }
 
-// PRIVATE: [session] Sets `PROC_IS_AUTOVACUUM` for a worker that only runs VACUUM, so that it never blocks DDL for long.
+// PRIVATE: [session] Sets `PROC_IS_AUTOVACUUM` for a worker that only runs VACUUM, so that it yields to DDL.
 // Check: The cancellation of autovacuum in `ProcSleep`, and `CountOtherDBBackends`.
 /// Lets other sessions cancel this worker's VACUUM when they wait for its locks, as they cancel autovacuum.
 pub fn yield_like_autovacuum() {
