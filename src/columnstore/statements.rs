@@ -63,7 +63,7 @@ fn before_create_index(create: Ref<IndexStmt>) {
         return;
     };
     let exists = c_string!(create.idxname).and_then(|name| lookup::relation_in(lookup::relation_schema(table), name));
-    if exists.is_some() || create.unique || state::is_read_only() || server::binary_upgrade() {
+    if create.if_not_exists && exists.is_some() || create.unique || state::is_read_only() || server::binary_upgrade() {
         return;
     }
     let is_recursive = field!(create.relation).is_some_and(|name| name.inh);

@@ -22,9 +22,10 @@ use crate::planner::row_order::paths::observes_heap_order;
 use pgrx::pg_guard;
 use std::cell::Cell;
 
-/// The segments whose coverage is read, and those of them whose stripes are opened.
-const SAMPLED_SEGMENTS: u32 = 64;
-const SAMPLED_STRIPES: usize = 16;
+/// The segments from which coverage and pruning are estimated.
+const SAMPLED_SEGMENTS: u32 = 16;
+/// An index path that costs less takes about as long as that sample.
+const CHEAP_LOOKUP: f64 = 200.0;
 /// Deciding the visibility of a tuple and reading its header, in units of `cpu_tuple_cost`.
 const TUPLE_COST: f64 = 0.25;
 /// Copying one of its values into a batch, in the same unit.
@@ -119,10 +120,10 @@ pub unsafe extern "C-unwind" fn set_paths(root: *mut PlannerInfo, rel: *mut RelO
     planning::replace_paths(rel, f64::from(rel.pages), |workers| path(root, rel, workers, index, columns));
 }
 
-/// Whether PostgreSQL's path takes less time than planning another one. With the setting, that is only true of index paths.
+/// Whether PostgreSQL's path takes less time than planning and starting another one. With the setting, even tiny tables are vectorized.
 fn has_cheap_path(root: Planner, rel: PlannerRel) -> bool {
-    let is_cheap =
-        |path: Ref<Path>| path.total_cost < planning::CHEAP && !(settings::enable_heap_scan() && is_seqscan(path));
+    let cheap_scan = if settings::enable_heap_scan() { 0.0 } else { planning::CHEAP };
+    let is_cheap = |path: Ref<Path>| path.total_cost < if is_seqscan(path) { cheap_scan } else { CHEAP_LOOKUP };
     unparameterized(nodes!(rel.pathlist)).any(is_cheap) || planning::has_short_ordered_path(root, rel)
 }
 
@@ -177,7 +178,7 @@ fn choose_index(root: Planner, rel: PlannerRel, table: Rel, wanted: &[bool]) -> 
     let clauses = nodes!(rel.baserestrictinfo).actual_clauses();
     let conditions = estimate::known_conditions(root, rel, clauses, table.descriptor())?;
     // Without conditions the stripes differ little.
-    let step = if conditions.is_empty() { segments.len() } else { segments.len().div_ceil(SAMPLED_STRIPES) };
+    let step = if conditions.is_empty() { segments.len() } else { 1 };
     let sampled = segments.iter().filter(|segment| segment.covered_blocks() > 0).step_by(step.max(1));
     let stripes = sampled.filter_map(|segment| segment.open_whole_stripe(&store).transpose());
     Ok(Some(IndexUse {
