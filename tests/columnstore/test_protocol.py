@@ -29,7 +29,7 @@ INDEX = "CREATE INDEX t_columns ON t USING columnstore (id, k, label)"
 def create_table(session, rows=600, fillfactor=50):
     """Every block has room for more rows. `other` is not indexed."""
     ok(session, f"""DROP TABLE IF EXISTS t; CREATE TABLE t (id int, k int, label text, other int, pad text) WITH (fillfactor = {fillfactor});
-        INSERT INTO t SELECT g, g % 7, 'label ' || g, 0, repeat('x', 40) FROM generate_series(1, {rows}) g""")
+        INSERT INTO t SELECT g, g % 7, 'label ' || g, 0, repeat('x', 40) FROM generate_series(1, {rows}) g; ALTER TABLE t RESET (fillfactor)""")
 
 
 def coverage(session):
