@@ -86,8 +86,8 @@ impl VacuumState {
 
 pub fn register() {
     jobs::register(JobSpec { name: "columnstore", interval, stall_limit: STALL_LIMIT, run });
-    // A DELETE does not reach the index, so the database's worker has to stay.
-    needs::register(|| (settings::maintenance_enabled() && !list().is_empty()).then(settings::naptime));
+    // A DELETE does not reach the index, and an exit would lose the job's state, so the database's worker has to stay.
+    needs::register(|| (settings::maintenance_enabled() && !list().is_empty()).then_some(Duration::from_secs(10)));
 }
 
 fn interval() -> Duration {

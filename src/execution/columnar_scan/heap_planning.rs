@@ -90,7 +90,7 @@ struct IndexUse {
     stripes: Estimate,
 }
 
-/// Replaces the sequential scans of a heap, if that is allowed and can help.
+/// Adds the paths of a heap, if that is allowed and can help.
 ///
 /// # Safety
 /// The arguments must be those of `set_rel_pathlist_hook`.
@@ -117,7 +117,11 @@ pub unsafe extern "C-unwind" fn set_paths(root: *mut PlannerInfo, rel: *mut RelO
     planning::note_scans(true);
     choose_hashed(root, rel);
     let columns = wanted.iter().filter(|is_wanted| **is_wanted).count();
-    planning::replace_paths(rel, f64::from(rel.pages), |workers| path(root, rel, workers, index, columns));
+    // Without stripes, a sequential scan returns rows as fast. But an Append takes only the cheapest path of each partition.
+    if !rel.is_base() || index.is_some_and(|index| index.coverage > 0.0) {
+        planning::remove_seqscans(rel);
+    }
+    planning::add_paths(rel, f64::from(rel.pages), |workers| path(root, rel, workers, index, columns));
 }
 
 /// Whether PostgreSQL's path takes less time than planning and starting another one. With the setting, even tiny tables are vectorized.

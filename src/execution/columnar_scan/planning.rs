@@ -120,7 +120,8 @@ pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, ind
     add_decoding(nodes!(rel.partial_pathlist), rel, &found, count);
     if !is_lookup {
         limit_field_selectivity(root, rel, clauses);
-        replace_paths(rel, f64::from(rel.pages) * COMPRESSION, |workers| path(root, rel, workers, &found));
+        remove_seqscans(rel);
+        add_paths(rel, f64::from(rel.pages) * COMPRESSION, |workers| path(root, rel, workers, &found));
     }
     prevent_physical_tlist(rel);
 }
@@ -232,22 +233,23 @@ fn add_decoding(list: NodeList, rel: PlannerRel, estimate: &Estimate, columns: u
     }
 }
 
-/// Replaces sequential scans by the paths for a number of workers. That number follows from the size of the table as a heap.
-pub(super) fn replace_paths(rel: PlannerRel, heap_pages: f64, path: impl Fn(i32) -> Ref<Path>) {
+pub(super) fn remove_seqscans(rel: PlannerRel) {
     set!(rel, pathlist = scan_paths::without(nodes!(rel.pathlist), is_seqscan));
     set!(rel, partial_pathlist = scan_paths::without(nodes!(rel.partial_pathlist), is_seqscan));
+}
+
+/// Adds a serial and a parallel path, given their number of workers. That follows from the size of the table as a heap.
+pub(super) fn add_paths(rel: PlannerRel, heap_pages: f64, path: impl Fn(i32) -> Ref<Path>) {
     rel.add_path(path(0));
     if !rel.lateral_relids.is_null() {
         return;
     }
-    // A disabled scan is only a last resort.
-    if costs::enable_seqscan() && nodes!(rel.pathlist).items::<CustomPath>().next().is_none() {
-        keep_batches(rel, path(0));
-    }
+    set!(rel, pathlist = keeping_batches(nodes!(rel.pathlist), || path(0)));
     if settings::enable_parallel_query() && rel.consider_parallel {
         let workers = rel.workers_for(heap_pages, max_workers());
         if workers > 0 {
             rel.add_partial_path(path(workers));
+            set!(rel, partial_pathlist = keeping_batches(nodes!(rel.partial_pathlist), || path(workers)));
         }
     }
 }
@@ -279,14 +281,19 @@ pub unsafe fn limit_workers(root: *mut PlannerInfo, rel: *mut RelOptInfo) {
 }
 
 /// Retains a path that is the cheapest in batches. `add_path` compares only the costs of rows, and would leave no input for vectorized parents.
-fn keep_batches(rel: PlannerRel, path: Ref<Path>) {
-    let (paths, cost) = (nodes!(rel.pathlist), batch_cost(path));
+fn keeping_batches(paths: NodeList, path: impl FnOnce() -> Ref<Path>) -> NodeList {
+    // A disabled scan is only a last resort.
+    if !costs::enable_seqscan() || paths.items::<CustomPath>().next().is_some() {
+        return paths;
+    }
+    let path = path();
+    let cost = batch_cost(path);
     if unparameterized(paths).any(|other| other.total_cost <= cost) {
-        return;
+        return paths;
     }
     // The list is ordered by total cost.
     let position = paths.items::<Path>().position(|other| other.total_cost > path.total_cost).unwrap_or(paths.len());
-    set!(rel, pathlist = paths.insert(position, path));
+    paths.insert(position, path)
 }
 
 pub(super) fn is_seqscan(path: Ref<Path>) -> bool {

@@ -217,9 +217,20 @@ impl Gatherer {
     /// Adds NULLs until there are this many rows.
     #[inline]
     pub fn pad(&mut self, rows: usize) {
-        while self.rows < rows {
-            // SAFETY: NULL is a value of every type. Adding it cannot fail.
-            let _ = unsafe { self.push(None) };
+        if self.rows < rows {
+            self.push_nulls(rows - self.rows);
+        }
+    }
+
+    fn push_nulls(&mut self, count: usize) {
+        (self.rows..self.rows + count).for_each(|row| self.nulls.insert(row));
+        self.rows += count;
+        match &mut self.decimals {
+            Some(decimals) => decimals.push_nulls(count),
+            None if matches!(self.kind, Kind::Numeric | Kind::Bytes(_)) => {
+                self.starts.resize(self.starts.len() + count, 0)
+            }
+            None => self.words.resize(self.words.len() + count, 0),
         }
     }
 

@@ -45,6 +45,13 @@ impl DecimalList {
         self.integers.push(0);
     }
 
+    pub fn push_nulls(&mut self, count: usize) {
+        self.integers.resize(self.integers.len() + count, 0);
+        if let Some(last) = self.scales.last().copied() {
+            self.scales.resize(self.integers.len(), last);
+        }
+    }
+
     /// All of them, each as it was added; NULLs are zeros.
     pub fn iter(&self) -> impl Iterator<Item = Decimal> {
         let all = self.scale.unwrap_or_default();
