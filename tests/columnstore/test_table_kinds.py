@@ -339,6 +339,15 @@ def test_index_after_distribution(nodes, kind, statement):
         assert stripe_shares(session, fingerprint()) == []
 
 
+@BOTH_BUILDS
+def test_build_covers_all_nodes(nodes, statement):
+    """Or says that it does not."""
+    ok(nodes.first, "SELECT orochi.create_distributed_table('t', 'id', 3, colocate_with => 'none')")
+    nodes.await_older_snapshots()
+    reported = notices(nodes.first, statement)
+    assert reported or min(nodes.check()) > 0
+
+
 def test_move_and_split(nodes):
     ok(nodes.first, "ALTER TABLE t ADD PRIMARY KEY (id)")
     ok(nodes.first, "SELECT orochi.create_distributed_table('t', 'id', 2, colocate_with => 'none')")
