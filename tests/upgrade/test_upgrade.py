@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from harness import settings
+from harness import columnstore_tables, settings
 from harness.objects import ObjectServer
 from harness.server import Installation, Server
 from harness.session import ok, perform
@@ -13,7 +13,7 @@ from harness.pipelines import start, wait_for, write
 TARGET = os.environ.get("OROCHI_UPGRADE_TO")
 pytestmark = pytest.mark.skipif(not (TARGET and settings.COLUMNAR), reason="OROCHI_UPGRADE_TO names no other major's pg_config")
 _ROWS = settings.size(20000, 500000)
-_CONFIG = {"orochi.mover_enabled": "off", "autovacuum": "off"}
+_CONFIG = {"orochi.mover_enabled": "off", **columnstore_tables.NO_MAINTENANCE}
 
 
 def _statements(method):
@@ -79,6 +79,12 @@ def test_pg_upgrade(upgradable, make_server, copies, mode):
             outcome = perform(connection, sql)
             assert outcome.error is None, f"{sql}: {outcome}"
     assert perform(connection, "SELECT orochi.columnar_set_options('columnar.t'::regclass, compression => 'zstd')").error is None
+    ok(connection, "RESET ALL")
+    columnstore_tables.create_indexed_table(connection, "indexed")
+    # Some blocks are stale but all-visible again, and one is not all-visible.
+    columnstore_tables.write(connection, "indexed")
+    ok(connection, "VACUUM (INDEX_CLEANUP on) indexed")
+    ok(connection, "DELETE FROM indexed WHERE id = 2000")
     before = _contents(connection, "columnar")
     assert before == _contents(connection, "heap")
     connection.close()
@@ -94,6 +100,8 @@ def test_pg_upgrade(upgradable, make_server, copies, mode):
 def _check(server, before):
     connection = server.connect("u")
     assert _contents(connection, "columnar") == before == _contents(connection, "heap")
+    assert 0 < columnstore_tables.check(connection, "indexed")[0] < 100
+    columnstore_tables.check_writes(connection, "indexed")
     assert perform(connection, "SELECT orochi.columnar_options('columnar.t'::regclass)").rows == [("compression=zstd",)]
     assert perform(connection, "SET enable_seqscan = off").error is None
     for clause in ("k = 4711", "k = 97", "k = -500", "k = -1500", "a = 'changed'"):
