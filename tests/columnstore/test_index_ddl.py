@@ -117,6 +117,16 @@ def test_build_keeps_reltuples(session, statement):
     assert check(session) > [0]
 
 
+def test_bulk_loaded_table_needs_no_more_vacuum(session):
+    """From PostgreSQL 16 on, COPY leaves uninitialized blocks, which no VACUUM makes all-visible."""
+    ok(session, f"CREATE TABLE t ({DEFINITION}) WITH (vacuum_truncate = off)")
+    ok(session, f"COPY t (id) FROM PROGRAM 'seq {ROWS}'")
+    await_older_snapshots(session)
+    ok(session, CREATE_INDEX)
+    assert check(session) > [50]
+    assert ok(session, "SELECT unvacuumed_blocks FROM orochi.columnstore_status('t')") == [("0",)]
+
+
 def test_index_on_empty_table(session):
     ok(session, f"CREATE TABLE t ({DEFINITION})")
     assert notices(session, CREATE_INDEX) == []

@@ -115,7 +115,7 @@ def create_large_table(session):
 
 def finding(session):
     (found,) = findings(session, CHECK).items()
-    assert found[0] == "index t_cs"
+    assert found[0] == "index public.t_cs"
     return found[1]
 
 
@@ -132,7 +132,7 @@ def test_health_hints_restore_coverage(session):
     create_large_table(session)
     ok(session, "DELETE FROM t WHERE id % 5 = 0")
     found = finding(session)
-    assert (found.status, found.detail) == ("warn", "Stripes serve 0% of the blocks of table t. Changed blocks need VACUUM, and autovacuum is off.")
+    assert (found.status, found.detail) == ("warn", "Stripes serve 0% of the blocks of table public.t. Changed blocks need VACUUM, and autovacuum is off.")
     await_older_snapshots(session)
     found.repair(session)
     found = finding(session)
