@@ -181,13 +181,13 @@ def test_build_progress(server, database, session, statement):
             process.wait_until(lambda: build.done() or ok(holder, waiting), 60, "the build pauses")
 
         # The points are before a segment is published, and before the next one is copied.
-        ok(holder, "SELECT pg_advisory_lock(111000, 3)")
+        ok(holder, "SELECT pg_advisory_lock(7000000, 3)")
         build = pool.submit(ok, session, statement)
         await_pause(3)
         if build.done():
             build.result()
             pytest.skip("release builds have no pause points")
-        ok(holder, "SELECT pg_advisory_lock(111000, 2), pg_advisory_unlock(111000, 3)")
+        ok(holder, "SELECT pg_advisory_lock(7000000, 2), pg_advisory_unlock(7000000, 3)")
         await_pause(2)
         reported = ok(holder, progress)
     build.result()
@@ -324,6 +324,7 @@ def test_reindex_rolled_back(session):
     check_writes(session)
 
 
+@pytest.mark.gate
 @pytest.mark.slow(unless="CONCURRENTLY")
 @pytest.mark.parametrize("statement", ["DROP INDEX t_cs", "DROP INDEX CONCURRENTLY t_cs"])
 def test_drop_index_with_cached_plan(server, database, session, statement):
@@ -403,6 +404,7 @@ def test_binary_coercible_type(session, old, new, value, condition):
     check_writes(session, columns="id, c")
 
 
+@pytest.mark.gate
 @pytest.mark.slow(unless="bigint")
 @pytest.mark.parametrize("statement", [
     "ALTER TABLE t ALTER n TYPE bigint USING n * 2",
@@ -493,6 +495,7 @@ def test_set_tablespace(server, database, session):
         server.query(f"DROP TABLESPACE {database}")
 
 
+@pytest.mark.gate
 def test_set_access_method(session):
     create_indexed_table(session)
     before = ok(session, fingerprint())

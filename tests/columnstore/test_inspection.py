@@ -328,6 +328,7 @@ DAMAGE = {
 UNREADABLE = {"empty_file": truncated(0), "only_metapage": truncated(1), "half_of_stripe": truncated(4), "garbled_page_header": garbled(0, 0)}
 
 
+@pytest.mark.gate
 @pytest.mark.slow(unless="zeroed_directory")
 @pytest.mark.parametrize("damage", DAMAGE)
 def test_damage_is_reported(fragile, damage):

@@ -47,6 +47,8 @@ def target(server, database):
     server.query(f"DROP DATABASE {name} WITH (FORCE)")
 
 
+@pytest.mark.gate
+@pytest.mark.slow(unless="exit-on-error")
 @pytest.mark.parametrize("option", ["--exit-on-error", "--single-transaction", "--jobs=2"])
 def test_dump_and_restore(server, database, session, target, option):
     create_indexed_table(session)
@@ -83,6 +85,8 @@ def test_database_as_template(server, database, session, target):
             check_writes(copied)
 
 
+@pytest.mark.gate
+@pytest.mark.slow(unless="DEFAULT")
 @pytest.mark.parametrize("identity", ["DEFAULT", "FULL"])
 def test_logical_replication(make_server, identity):
     """The apply worker must tell the index of HOT updates, and must not look up rows in it."""
