@@ -340,7 +340,8 @@ def test_damage_is_reported(fragile, damage):
         assert reference(session, fingerprint()) == expected
         problems = ok(session, "SELECT problem FROM orochi.columnstore_check('t')")
         assert problems and all("is corrupted" in problem for (problem,) in problems), problems
-        if "stripe" not in damage and "entries" not in damage:
+        # health() opens no stripe.
+        if "stripe" not in damage:
             found = finding(session)
             assert found.status == "fail"
             found.repair(session)
@@ -384,7 +385,7 @@ def test_damaged_index_can_be_rebuilt_and_dropped(fragile, damage):
 
 
 def test_flipped_bits_in_directory_entry(fragile):
-    """Each field of an entry is damaged in turn, with some blocks stale."""
+    """The fields that a scan uses are damaged in turn, with some blocks stale."""
     with closing(fragile.connect()) as session:
         ok(session, "DELETE FROM t WHERE ctid = '(0,1)'")
         await_older_snapshots(session)
@@ -392,7 +393,7 @@ def test_flipped_bits_in_directory_entry(fragile):
         expected = reference(session, fingerprint())
     entry = PAGE + PAGE_HEADER + 8
     wrong = {}
-    for offset in (0, 128, 136, 144, 168, 172, 176, 180, 192, 194, 196):
+    for offset in (0, 128, 136, 144, 168, 172, 176, 180, 192, 194, 196, 200):
         def flip(contents, at=entry + offset):
             return contents[:at] + bytes([contents[at] ^ 1]) + contents[at + 1:]
         edit_file(fragile, "t_cs", flip)

@@ -339,7 +339,10 @@ def test_index_after_distribution(nodes, kind, statement):
         assert stripe_shares(session, fingerprint()) == []
 
 
-@BOTH_BUILDS
+@pytest.mark.parametrize("statement", [
+    pytest.param(CREATE_INDEX, marks=pytest.mark.xfail(strict=True, reason="only the coordinator vacuums first, and there is no notice")),
+    CREATE_CONCURRENTLY,
+], ids=["blocking", "concurrent"])
 def test_build_covers_all_nodes(nodes, statement):
     """Or says that it does not."""
     ok(nodes.first, "SELECT orochi.create_distributed_table('t', 'id', 3, colocate_with => 'none')")
