@@ -9,7 +9,7 @@ from harness.sql_files.comparison import compare
 from harness.sql_files.lexer import InvalidFile
 from harness.sql_files.parser import KINDS, SqlFile, parse
 
-#: One kind of each group.
+#: One kind of each group, except for heaps with a columnstore index.
 GATE_KINDS = ("stripes", "compressed_chunks", "distributed")
 
 

@@ -13,6 +13,7 @@ STATES = {
     "row_store": "SELECT count(*) = 0 FROM orochi.columnar_stripes('t')",
     "stripes": "SELECT sum(rows) = 20 FROM orochi.columnar_stripes('t')",
     "compacted": "SELECT sum(rows) = 20 FROM orochi.columnar_stripes('t')",
+    "columnstore": "SELECT covered_blocks = 1 FROM orochi.columnstore_status('t')",
     "heap_chunks": "SELECT count(*) > 1 AND every(access_method = 'heap') FROM orochi.chunks",
     "compressed_chunks": "SELECT count(*) > 1 AND every(access_method = 'columnar') FROM orochi.chunks",
     "cold_chunks": "SELECT count(*) > 1 AND every(cold_stripes > 0) FROM orochi.tier_status('t')",

@@ -7,7 +7,7 @@ import pytest
 from ..server import Server
 from .execution import Execution, Hooks, NotApplicable
 from .kinds import BY_NAME
-from .parser import KIND_GROUPS, KINDS, SqlFile
+from .parser import KIND_GROUPS, SqlFile
 from .results import Result, difference
 from .survey import Survey
 
@@ -24,7 +24,7 @@ class Baseline:
 
 def run_baseline(file: SqlFile, server: Server, database: str) -> Baseline:
     survey = Survey()
-    needs_survey = any(kind not in file.skipped and kind not in KIND_GROUPS["columnar"] for kind in KINDS)
+    needs_survey = any(kind not in file.skipped for kind in KIND_GROUPS["hypertable"] + KIND_GROUPS["cluster"])
     execution = Execution([server], database, survey if needs_survey else Hooks())
     execution.run(file.steps)
     return Baseline(file, execution.results, survey, server.installation.major)
@@ -60,6 +60,7 @@ def compare(baseline: Baseline, kind_name: str, servers: list[Server], database:
     known_failures = []
     for index, actual in sorted(execution.results.items()):
         step = baseline.file.steps[index]
+        actual.notices = [notice for notice in actual.notices if not notice.startswith(kind.own_notices)]
         found = difference(step, baseline.results[index], actual, kind.compares_messages)
         known = step.known_failures.get(kind_name)
         if found and known:

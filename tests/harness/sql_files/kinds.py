@@ -11,11 +11,23 @@ from .survey import Column, Survey, Table, list_columns, list_tables
 
 _SHARDS = 4
 _TIER = "SELECT s.tier FROM orochi.hypertables h, orochi.tier_status(h.hypertable) s WHERE s.chunk::oid = %s"
+_COLUMNSTORE_STATUS = """SELECT index_name, table_name, covered_blocks = blocks
+    FROM pg_class c JOIN pg_am a ON a.oid = relam, orochi.columnstore_status(c.oid)
+    WHERE amname = 'columnstore' AND relkind = 'i' AND relpersistence <> 't'"""
+#: The name of an index changes with the number of its table's columns.
+_MISSING_INDEXES = f"""SELECT format('CREATE INDEX %%I ON %%s USING columnstore (%%s)', name, c.oid::regclass, columns)
+    FROM pg_class c JOIN pg_am a ON a.oid = relam, format('columnstore_%%s_%%s', c.oid, relnatts) name,
+        LATERAL (SELECT array_to_string((array_agg(quote_ident(attname) ORDER BY attnum))[:32], ', ') AS columns
+                 FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated <> 'v') l
+    WHERE c.oid >= {FIRST_NORMAL_OID} AND amname = 'heap' AND relkind IN ('r', 'm') AND relnamespace::regnamespace::text NOT LIKE 'orochi%%'
+        AND columns IS NOT NULL AND NOT EXISTS (SELECT FROM pg_class WHERE relname = name::name)"""
 
 
 class Kind(Hooks):
     #: Whether error messages and notices must equal a heap's. Elsewhere they name chunks and shards.
     compares_messages = False
+    #: The beginnings of notices that only this kind gives, by design.
+    own_notices: tuple[str, ...] = ()
 
     def __init__(self, survey: Survey) -> None:
         self.survey = survey
@@ -69,6 +81,43 @@ class Compacted(RowStore):
             outcome = perform(maintenance, "CALL orochi.columnar_compact(%s::regclass)", (table,))
             # The file may hold a strong lock, or have dropped the table in the meantime.
             assert outcome.error is None or outcome.error[0] in ("55P03", "42P01", "22P02"), f"compaction of {table}: {outcome}"
+
+
+class Columnstore(Kind):
+    """Heaps with a columnstore index on their first 32 columns, which is refreshed whenever no transaction is open.
+
+    So a statement reads stripes, except for the blocks that open transactions have changed."""
+
+    compares_messages = True
+    own_notices = ("NOTICE:  dropping the column also drops columnstore index",)
+    # Otherwise small tables would keep their sequential scans.
+    options = {"orochi.enable_heap_scan": "on"}
+
+    def __init__(self, survey: Survey) -> None:
+        super().__init__(survey)
+        self.has_stripes = False
+
+    def add_table(self, session: Connection, table: Table, step: Step) -> None:
+        if table.access_method == "heap" and table.relkind == "r":
+            self.converted.append(table.name)
+            _create_columnstore_indexes(session, "c.oid = %s", table.oid)
+
+    def after_statement(self, maintenance: Connection, is_idle: bool) -> None:
+        # A prepared transaction keeps its locks.
+        if not is_idle or ok(maintenance, "SELECT FROM pg_prepared_xacts WHERE database = current_database()"):
+            return
+        # The statement may have added a column, or dropped an index together with a column.
+        _create_columnstore_indexes(maintenance, "relpersistence <> %s", "t")
+        for index, table, is_covered in ok(maintenance, _COLUMNSTORE_STATUS):
+            if is_covered == "f":
+                ok(maintenance, f"VACUUM (INDEX_CLEANUP ON) {table}")
+                # The refresh would repair a block that has missed a change.
+                assert not ok(maintenance, "SELECT * FROM orochi.columnstore_check(%s)", (index,)), f"{index} differs from its table"
+                ok(maintenance, "SELECT orochi.columnstore_refresh(%s)", (index,))
+        self.has_stripes = self.has_stripes or bool(ok(maintenance, f"{_COLUMNSTORE_STATUS} AND covered_blocks > 0"))
+
+    def reason_to_skip(self) -> str | None:
+        return super().reason_to_skip() or (None if self.has_stripes else "the file commits no rows to a permanent table, so it has no stripes")
 
 
 class HeapChunks(Kind):
@@ -159,6 +208,7 @@ BY_NAME: dict[str, type[Kind]] = {
     "row_store": RowStore,
     "stripes": Stripes,
     "compacted": Compacted,
+    "columnstore": Columnstore,
     "heap_chunks": HeapChunks,
     "compressed_chunks": CompressedChunks,
     "cold_chunks": ColdChunks,
@@ -166,6 +216,11 @@ BY_NAME: dict[str, type[Kind]] = {
     "reference": Reference,
     "single_shard": SingleShard,
 }
+
+
+def _create_columnstore_indexes(session: Connection, condition: str, argument: str) -> None:
+    for statement, in ok(session, f"{_MISSING_INDEXES} AND {condition}", (argument,)):
+        ok(session, statement)
 
 
 def _named_column(session: Connection, table: Table, name: str) -> Column:

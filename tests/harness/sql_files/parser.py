@@ -8,6 +8,7 @@ from .lexer import InvalidFile, Lexer, Token
 #: Directives name kinds of tables, or their groups.
 KIND_GROUPS = {
     "columnar": ("row_store", "stripes", "compacted"),
+    "heap": ("columnstore",),
     "hypertable": ("heap_chunks", "compressed_chunks", "cold_chunks"),
     "cluster": ("distributed", "reference", "single_shard"),
 }
