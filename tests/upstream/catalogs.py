@@ -9,7 +9,7 @@ from transcript import Table
 
 LISTS = re.compile(r"\bpg_(am|depend|class|locks)\b|^\s*\\dA", re.I)
 REPORTS = re.compile(r"\s*(reindex|drop)\b", re.I)
-OURS = re.compile(r"((access method|extension) )?(columnar|orochi)|((table|index) )?(pg_toast\.)?pg_toast(_\w+)?")
+OURS = re.compile(r"((access method|extension) )?(columnar|columnstore|orochi)|((table|index) )?(pg_toast\.)?pg_toast(_\w+)?")
 OUR_NOTICE = re.compile(r"INFO:  index \"pg_toast_\d+_index\" was reindexed"
                         r"|NOTICE:  DROP: .* identity=pg_toast\.pg_toast_\d+(_index)? schema=pg_toast .*"
                         r"|NOTICE:  REINDEX END: command_tag=REINDEX type=index identity=pg_toast\.pg_toast_\d+_index")
@@ -22,6 +22,29 @@ READ_LOCK = "SIReadLock"
 # What the extension's functions share a name with in pg_catalog.
 OUR_FUNCTIONS = {"version"}
 FIRST_USER_OID = 16384
+
+# What \d prints for an index of the mode "columnstore", or for its copy by LIKE.
+DESCRIBED_INDEX = re.compile(r'    "[^"]+" columnstore \(.*\)')
+INDEX_NAME = re.compile(r"\bcolumnstore_\d+_\d+\b")
+DROPPED_INDEX = re.compile(r'NOTICE:  dropping the column also drops columnstore index "[^"]+"')
+DROPPED_INDEX_FIELDS = ("DETAIL:  Queries on its other columns will read the heap.", "HINT:  Create the index again without the column.")
+
+
+def without_columnstore_indexes(lines):
+    """The output without the indexes in descriptions of tables, and without the notice that DROP COLUMN drops one."""
+    kept = [line for line in lines if not (DESCRIBED_INDEX.fullmatch(line) or DROPPED_INDEX.fullmatch(line) or line in DROPPED_INDEX_FIELDS)]
+    if kept == lines:
+        return lines
+    return [line for line, following in zip(kept, kept[1:] + [""]) if line != "Indexes:" or following.startswith('    "')]
+
+
+def adds_columnstore_indexes(expected, result):
+    """Whether everything expected is there, in order, and every other row or message names an index of the mode "columnstore"."""
+    if any(isinstance(item, Table) for item in expected + result):
+        return rows_added(expected, result, lambda row: any(map(INDEX_NAME.search, row)))
+    needed = [line for line in expected if line in result or not NO_INDEXES.fullmatch(line)]
+    added = [line for line in result if line.startswith(("INFO:", "NOTICE:")) and INDEX_NAME.search(line)]
+    return bool(added) and is_extended(needed, result, added.__contains__)
 
 
 def only_adds(text, earlier, expected, result):

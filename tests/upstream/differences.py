@@ -4,6 +4,7 @@ A rule may only accept what cannot be a wrong row: a result set counts as the sa
 masked, it has the same columns, the same row count and the same multiset of rows.
 """
 
+import dataclasses
 import re
 from collections import Counter
 
@@ -31,6 +32,10 @@ def compare(place, earlier=(), shown=()):
     expects these to print."""
     if place.expected == place.result:
         return []
+    rest = catalogs.without_columnstore_indexes(place.result)
+    if rest != place.result:
+        kinds = {CATALOG, *compare(dataclasses.replace(place, result=rest), earlier, shown)}
+        return [kind for kind in KINDS if kind in kinds]
     expected, result = parse_output(place.expected), parse_output(place.result)
     kinds = common_difference(place, earlier, expected, result)
     if UNSUPPORTED in kinds and len(place.statements) == 1:
@@ -59,7 +64,7 @@ def special_difference(place, earlier, shown, expected, result):
         return [PLAN_SHAPE]
     if bare := plans.bare_plan(text, place.expected, place.result):
         return [bare]
-    if catalogs.only_adds(text, earlier, expected, result):
+    if catalogs.only_adds(text, earlier, expected, result) or catalogs.adds_columnstore_indexes(expected, result):
         return [CATALOG]
     tables = only_table(expected, result)
     kind = tables and table_difference(place, earlier, shown, *tables)

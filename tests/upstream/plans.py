@@ -11,8 +11,8 @@ EXPLAIN = re.compile(r"\bexplain\w*", re.I)
 EXPLAINS = re.compile(r"\s*explain\b", re.I)
 PLAN_HEADER = re.compile(r"^QUERY PLAN$|explain", re.I)
 PLAN_NODE = re.compile(r"\b(Scan|Append|Join|Loop|Aggregate|HashAggregate|GroupAggregate|Sort|Limit|Result|Gather|Unique)\b")
-OUR_SCAN = re.compile(r"(Parallel )?Custom Scan \(Columnar\w*\)|(Parallel )?Seq Scan")
-OUR_WORDS = r"(Columnar|Stripes|Vectors|Vectori[sz]ed|Columns|Zone-Map)\b"
+OUR_SCAN = re.compile(r"(Parallel )?Custom Scan \((Columnar\w*|ColumnstoreScan|HeapScan)\)|(Parallel )?Seq Scan")
+OUR_WORDS = r"(Columnar|Columnstore|Blocks from Stripes|Stripes|Vectors|Vectori[sz]ed|Columns|Zone-Map)\b"
 OUR_LINE = re.compile(rf"^\s*{OUR_WORDS}[^:]*:")
 OUR_KEY = re.compile(OUR_WORDS)
 COST = re.compile(r"\s*\(cost=[^)]*\)|\s*Buffers: .*|\s*Memory: .*")
@@ -97,7 +97,7 @@ def plain_node(value):
         return [plain_node(item) for item in value]
     if not isinstance(value, dict):
         return value
-    ours = value.get("Node Type") == "Custom Scan" and str(value.get("Custom Plan Provider")).startswith("Columnar")
+    ours = value.get("Node Type") == "Custom Scan" and str(value.get("Custom Plan Provider")).startswith(("Columnar", "ColumnstoreScan", "HeapScan"))
     node = {key: plain_node(item) for key, item in value.items()
             if not (ours and (key == "Custom Plan Provider" or OUR_KEY.match(key)))}
     if ours or node.get("Node Type") == "Seq Scan":

@@ -228,6 +228,26 @@ class Catalogs(Rules):
         self.refuse("SELECT locktype, mode FROM t;", header, [("tuple", "SIReadLock")], [("tuple", "SIReadLock")] * 2)
 
 
+class ColumnstoreIndexes(Rules):
+    index = "columnstore_16400_2"
+
+    def test_listing(self):
+        query = "SELECT indexrelid::regclass FROM pg_index;"
+        self.check(CATALOG, query, ("index",), [("t_pkey",)], [(self.index,), ("t_pkey",)])
+        self.refuse(query, ("index",), [("t_pkey",)], [(self.index,)])
+        self.refuse(query, ("index",), [("t_pkey",)], [("other",), ("t_pkey",)])
+
+    def test_description(self):
+        ours, key = f'    "{self.index}" columnstore (a, b)', '    "t_pkey" PRIMARY KEY, btree (a)'
+        self.assertEqual(kinds("\\d t", [""], ["Indexes:", ours, ""]), [CATALOG])
+        self.assertEqual(kinds("\\d t", ["Indexes:", key], ["Indexes:", key, ours]), [CATALOG])
+        self.assertIn(UNSUPPORTED, kinds("\\d t", ["Indexes:", key], ["Indexes:", ours]))
+
+    def test_messages(self):
+        self.assertEqual(kinds("REINDEX TABLE t;", [], [f'INFO:  index "{self.index}" was reindexed']), [CATALOG])
+        self.assertEqual(kinds("REINDEX TABLE t;", [], [f'ERROR:  index "{self.index}" is corrupt']), [UNSUPPORTED])
+
+
 class Transcripts(unittest.TestCase):
     def found(self, script, expected, result):
         return [kinds for _, kinds in classify.differing_places(transcript.regress_places(script, expected, result))]
