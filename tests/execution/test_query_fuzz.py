@@ -1,4 +1,6 @@
-"""Random queries on random tables, each a heap and a columnar table: results and errors are the same under every way to execute them."""
+"""Random queries on random tables, each a plain heap and a table under test: results and errors are the same under every way to execute them.
+
+The tables under test are columnar, heaps with a columnstore index, or heaps under orochi.enable_heap_scan."""
 
 import io
 import json
@@ -15,6 +17,7 @@ from harness import settings
 from harness.querygen import Queries
 from harness.querygen_compare import difference
 from harness.querygen_condition import parameterised, plain
+from harness.querygen_heaps import ColumnstoreSchema, HeapSchema
 from harness.querygen_schema import Schema
 from harness.session import Outcome, ok, perform
 
@@ -40,6 +43,10 @@ class Failure(AssertionError):
 class Stream(threading.Thread):
     """A session for each side, and schemas one after the other."""
 
+    schema_type = Schema
+    #: The plan of one in this many queries is inspected.
+    plan_interval = 8
+
     def __init__(self, server, database, seeds, stop):
         super().__init__(daemon=True)
         self.server, self.database, self.seeds, self.stop = server, database, seeds, stop
@@ -64,7 +71,7 @@ class Stream(threading.Thread):
         return self.server.connect(self.database, name=f"{side}_{self.database}", options={"search_path": side, **options})
 
     def _schema(self, seed):
-        schema = Schema(seed)
+        schema = self.schema_type(seed)
         options = {"timezone": schema.zone, "statement_timeout": "8s", "extra_float_digits": 1}
         self.heap = self._connect("h", {**options, "max_parallel_workers_per_gather": 0})
         self.other = self._connect("c", options)
@@ -94,15 +101,18 @@ class Stream(threading.Thread):
         queries = [maker.query() for _ in range(PER_SCHEMA)]
         chances = random.Random(f"{seed}/empty")
         expected = [self._expected(query, chances) for query in queries]
-        for settings_of_pass in passes(self.other, random.Random(f"{seed}/settings")):
+        for settings_of_pass in self._passes(random.Random(f"{seed}/settings")):
             perform(self.other, "RESET ALL")
             for name, value in settings_of_pass.items():
                 ok(self.other, f"SET {name} = '{value}'")
             for number, (query, outcome) in enumerate(zip(queries, expected)):
                 if outcome is not None and not self.stop.is_set():
                     self._check(query, outcome, settings_of_pass, seed, number)
-                if number % 8 == 0 and outcome is not None and not outcome.error:
+                if number % self.plan_interval == 0 and outcome is not None and not outcome.error:
                     self._plan(query)
+
+    def _passes(self, r):
+        return passes(self.other, r)
 
     # Queries
 
@@ -173,9 +183,58 @@ class Stream(threading.Thread):
         path = Path(settings.RUN_DIR or tempfile.gettempdir()) / f"query-fuzz-{seed}.sql"
         sets = [f"SET {name} = '{value}';" for name, value in settings_of_pass.items()]
         sql = f"{plain(query.sql())};"
-        lines = [Schema(seed).script(has_icu(self.heap)), "SET search_path = h;", sql, "SET search_path = c;", *sets, sql]
+        lines = [self.schema_type(seed).script(has_icu(self.heap)), "SET search_path = h;", sql, "SET search_path = c;", *sets, sql]
         path.write_text("\n".join(lines), encoding="utf-8")
         return path
+
+
+class HeapStream(Stream):
+    """Compares HeapScan with PostgreSQL's scans."""
+
+    schema_type = HeapSchema
+    plan_interval = 5
+
+    def _passes(self, r):
+        return [{**chosen, "orochi.enable_heap_scan": "on"} for chosen in passes(self.other, r)]
+
+    def _plan(self, query):
+        """Executes the plans, to count only the scans that have run."""
+        sql = plain(query.sql())
+        reference = ok(self.heap, f"EXPLAIN (COSTS OFF) {sql}")
+        assert not any("Custom Scan" in line for line, in reference), f"the reference does not use PostgreSQL's plan: {sql}"
+        outcome = perform(self.other, f"EXPLAIN (ANALYZE, TIMING OFF, COSTS OFF, FORMAT JSON) {sql}")
+        if not outcome.error:
+            plan = json.loads(outcome.rows[0][0])[0]["Plan"]
+            self.counts["plans"] += 1
+            self.nodes.update({*node_names(plan), *heap_scan_traits(plan)})
+
+
+class ColumnstoreStream(HeapStream):
+    schema_type = ColumnstoreSchema
+
+    def _passes(self, r):
+        # Without the setting, small tables keep their sequential scans.
+        return [{**chosen, "orochi.enable_heap_scan": r.choice(("on", "on", "off"))} for chosen in passes(self.other, r)]
+
+    def _make(self, schema):
+        super()._make(schema)
+        findings = ok(self.other, """SELECT f.* FROM pg_class c JOIN pg_am a ON a.oid = relam, orochi.columnstore_check(c.oid) f
+            WHERE amname = 'columnstore' AND relkind = 'i'""")
+        assert not findings, f"OROCHI_FUZZ_SCHEMA={schema.seed}: {findings[:5]}"
+
+
+def heap_scan_traits(plan):
+    """What the vectorized scans of heaps in an executed plan have done."""
+    if plan.get("Custom Plan Provider") in ("HeapScan", "ColumnstoreScan") and plan["Actual Loops"]:
+        yield "scans in batches"
+        if plan["Parallel Aware"]:
+            yield "scans in parallel"
+        if plan.get("Stripes Read"):
+            yield "reads stripes"
+            if plan["Blocks from Stripes"] != "100%":
+                yield "reads stripes and blocks"
+    for child in plan.get("Plans", ()):
+        yield from heap_scan_traits(child)
 
 
 def has_icu(session):
@@ -248,22 +307,59 @@ def _through_cursor(session, sql, scroll):
 
 @pytest.mark.once
 def test_random_queries(make_server):
+    report(run_streams(make_server, Stream, schema_seeds(QUERIES)))
+
+
+@pytest.mark.once
+@pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
+@pytest.mark.parametrize("length", ["short", pytest.param("long", marks=pytest.mark.slow)])
+def test_columnstore_index(make_server, length):
+    """The short run always has the same schemas: among so few random ones, the shares of plans would vary too much."""
+    seeds = ["columnstore.0", "columnstore.1"] if length == "short" and not ONLY else schema_seeds(2 * QUERIES, "columnstore.")
+    streams = run_streams(make_server, ColumnstoreStream, seeds)
+    report(streams)
+    check_shares(streams, {"scans in batches": 0.5, "scans in parallel": 0.05, "reads stripes": 0.4, "reads stripes and blocks": 0.2})
+
+
+@pytest.mark.once
+@pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
+@pytest.mark.slow
+def test_heap_scan(make_server):
+    streams = run_streams(make_server, HeapStream, schema_seeds(2 * QUERIES, "heap."))
+    report(streams)
+    check_shares(streams, {"scans in batches": 0.25, "scans in parallel": 0.02})
+
+
+def schema_seeds(queries, prefix=""):
+    return [ONLY] if ONLY else [f"{settings.SEED}.{prefix}{number}" for number in range(-(-queries // (3 * PER_SCHEMA)))]
+
+
+def run_streams(make_server, stream_type, seeds):
     """Nothing happens in the background, so that a seed gives the same stripes again."""
     quiet = {"autovacuum": "off", "max_worker_processes": "16", "max_parallel_workers": "8", "jit": "off"}
     if settings.COLUMNAR:
         quiet["orochi.mover_enabled"] = "off"
+        quiet["orochi.columnstore_maintenance_enabled"] = "off"
     server = make_server(config=quiet, name="fuzz")
-    seeds = [ONLY] if ONLY else [f"{settings.SEED}.{number}" for number in range(-(-QUERIES // (3 * PER_SCHEMA)))]
     stop = threading.Event()
     streams = []
     for number in range(min(STREAMS, len(seeds))):
         server.create_database(f"fuzz_{number}")
-        streams.append(Stream(server, f"fuzz_{number}", seeds[number::STREAMS], stop))
+        streams.append(stream_type(server, f"fuzz_{number}", seeds[number::STREAMS], stop))
     for stream in streams:
         stream.start()
     for stream in streams:
         stream.join()
-    report(streams)
+    return streams
+
+
+def check_shares(streams, least):
+    """Equal results show nothing unless enough plans use the scans under test."""
+    if ONLY:
+        return
+    plans = sum(stream.counts["plans"] for stream in streams)
+    for trait, share in least.items():
+        assert sum(stream.nodes[trait] for stream in streams) >= share * plans > 0, trait
 
 
 def report(streams):

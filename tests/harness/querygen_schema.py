@@ -160,19 +160,22 @@ class Schema:
 
     def _changes(self, table):
         r = self.random
-        name = table.name
         for _ in range(r.randrange(1, 4)):
             low = r.randrange(table.rows + 1)
             where = r.choice((f"id % {r.choice((2, 7, 50))} = 1",
                               f"id BETWEEN {low} AND {low + r.choice((5, 100, 1100))}", f"id IN ({low}, {low + 3})"))
-            if r.random() < 0.4:
-                self._step(f"DELETE FROM {name} WHERE {where}")
-                continue
-            # Keys stay as they are: a join by a key that half of the rows have would be large.
-            columns = r.sample(table.columns[4:], min(len(table.columns) - 4, r.randrange(1, 4)))
-            values = [literal(column, r.choice(column.pool)) if column.pool and r.random() < 0.8 else "NULL" for column in columns]
-            assignments = [f"{column.name} = {value}" for column, value in zip(columns, values)]
-            self._step(f"UPDATE {name} SET {', '.join(assignments)} WHERE {where}")
+            self._change(table, where)
+
+    def _change(self, table, where):
+        r = self.random
+        if r.random() < 0.4:
+            self._step(f"DELETE FROM {table.name} WHERE {where}")
+            return
+        # Keys stay as they are: a join by a key that half of the rows have would be large.
+        columns = r.sample(table.columns[4:], min(len(table.columns) - 4, r.randrange(1, 4)))
+        values = [literal(column, r.choice(column.pool)) if column.pool and r.random() < 0.8 else "NULL" for column in columns]
+        assignments = [f"{column.name} = {value}" for column, value in zip(columns, values)]
+        self._step(f"UPDATE {table.name} SET {', '.join(assignments)} WHERE {where}")
 
     def fitting(self, icu):
         """The steps, without what the server or the access method under test does not have."""
