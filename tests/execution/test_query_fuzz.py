@@ -27,7 +27,6 @@ QUERIES = settings.size(800, 50_000)
 PER_SCHEMA = 45
 #: Repeats one schema with its queries, as a failure says.
 ONLY = os.environ.get("OROCHI_FUZZ_SCHEMA")
-LENGTHS = ["short", pytest.param("long", marks=pytest.mark.slow)]
 _TIMEOUT = "57014"
 _OUT_OF_RANGE = "22003"
 # Where starting workers costs nothing, the planner starts them anew for each row of a nested loop, which takes seconds.
@@ -313,31 +312,26 @@ def test_random_queries(make_server):
 
 @pytest.mark.once
 @pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
-@pytest.mark.parametrize("length", LENGTHS)
+@pytest.mark.parametrize("length", ["short", pytest.param("long", marks=pytest.mark.slow)])
 def test_columnstore_index(make_server, length):
-    streams = run_streams(make_server, ColumnstoreStream, heap_seeds("columnstore", length, short_count=2))
+    """The short run always has the same schemas: among so few random ones, the shares of plans would vary too much."""
+    seeds = ["columnstore.0", "columnstore.1"] if length == "short" and not ONLY else schema_seeds(2 * QUERIES, "columnstore.")
+    streams = run_streams(make_server, ColumnstoreStream, seeds)
     report(streams)
     check_shares(streams, {"scans in batches": 0.5, "scans in parallel": 0.05, "reads stripes": 0.4, "reads stripes and blocks": 0.2})
 
 
 @pytest.mark.once
 @pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
-@pytest.mark.parametrize("length", LENGTHS)
-def test_heap_scan(make_server, length):
-    streams = run_streams(make_server, HeapStream, heap_seeds("heap", length, short_count=1))
+@pytest.mark.slow
+def test_heap_scan(make_server):
+    streams = run_streams(make_server, HeapStream, schema_seeds(2 * QUERIES, "heap."))
     report(streams)
     check_shares(streams, {"scans in batches": 0.25, "scans in parallel": 0.02})
 
 
 def schema_seeds(queries, prefix=""):
     return [ONLY] if ONLY else [f"{settings.SEED}.{prefix}{number}" for number in range(-(-queries // (3 * PER_SCHEMA)))]
-
-
-def heap_seeds(name, length, short_count):
-    """A short run always has the same schemas: among so few random ones, the shares of plans would vary too much."""
-    if length == "short" and not ONLY:
-        return [f"{name}.{number}" for number in range(short_count)]
-    return schema_seeds(2 * QUERIES, f"{name}.")
 
 
 def run_streams(make_server, stream_type, seeds):
