@@ -121,8 +121,12 @@ def test_cancel(server, session):
 def test_rescans(session):
     """A correlated subquery aggregates anew for each row."""
     sql = "SELECT h.k, (SELECT sum(v.n) FROM {0} v WHERE v.d = h.d AND v.k > h.k) FROM h WHERE h.id BETWEEN 5 AND 12 ORDER BY 1"
+    expected = ok(session, sql.format("h"))
+    assert ok(session, sql.format("v")) == expected
+    # Otherwise the subquery becomes a join, and nothing is rescanned.
+    ok(session, "SET orochi.enable_joined_subqueries = off")
     assert len(aggregations(session, sql.format("v"))) == 1
-    assert ok(session, sql.format("v")) == ok(session, sql.format("h"))
+    assert ok(session, sql.format("v")) == expected
 
 
 def test_changed_row(server, session):

@@ -104,6 +104,8 @@ pub fn yield_like_autovacuum() {
 /// The position of `ProcArrayLock` in storage/lwlocknames.h.
 const PROC_ARRAY_LOCK: usize = 4;
 
+// PRIVATE: [session] Sets `PortalContext` for a VACUUM that has no portal, as an autovacuum worker does.
+// Check: `ExecVacuum` and `vacuum` create their memory context below it.
 /// Runs a VACUUM statement for one table in transactions of its own. It cleans the indexes, skips a locked table, and
 /// leaves truncation and the TOAST relation to autovacuum. Call it between the transactions of a worker, in a memory
 /// context that outlives them.
