@@ -31,8 +31,8 @@ def session_with_index(server, database):
 
 def scans(session, query, analyze=False):
     """The kind of scan of each table."""
-    found = nodes(session, query, analyze)
-    return {node["Relation Name"]: node.get("Custom Plan Provider", node["Node Type"]) for node in found if "Scan" in node["Node Type"] and "Relation Name" in node}
+    found = [node for node in nodes(session, query, analyze) if "Scan" in node["Node Type"] and "Relation Name" in node]
+    return {node["Relation Name"]: node.get("Custom Plan Provider", node["Node Type"]) for node in found}
 
 
 def same(session, query):

@@ -11,8 +11,8 @@ import pytest
 
 from harness import process, settings
 from harness.actors import Actor, Cast, Divergence
-from harness.server import Server
 from harness.heap_vacuum import vacuum
+from harness.server import Server
 from harness.session import ok
 from harness.vectorized import PARALLEL, nodes
 
