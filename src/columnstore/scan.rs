@@ -15,6 +15,7 @@ use crate::pg::access::tid::Tid;
 use crate::pg::access::{heap, table_stats};
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
+use crate::pg::storage::locks::lock_relation;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::transaction::state;
 use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts};
@@ -22,7 +23,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Opens a table's columnstore index for reading the wanted columns. `None` if it cannot provide them to this transaction.
 pub fn open_index<'r>(table: Rel<'r>, index: Oid, wanted: &[bool]) -> Option<Store<'r>> {
-    let index = OpenRel::index(index, LockMode::AccessShare);
+    // DROP INDEX CONCURRENTLY does not wait for a standby's queries, so the index of a cached plan may be gone.
+    lock_relation(index, LockMode::AccessShare);
+    let index = OpenRel::locked(index)?;
     let is_usable = am::is_columnstore(index.rel())
         && index.rel().is_valid_index()
         && refresh::is_possible(table)

@@ -7,6 +7,7 @@ import contextlib
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import psycopg2.errors
 import pytest
 
 from harness import process, settings
@@ -466,6 +467,12 @@ class Reader(Actor):
                 self.served += any(int(rows) > 0 for rows, in cursor.fetchall())
                 cursor.execute(f"SET LOCAL orochi.enable_columnar_scan = off; {DIGEST}")
                 plain = cursor.fetchall()
+            except psycopg2.errors.InternalError_ as error:
+                # On a standby, PostgreSQL's planner fails like this if the primary drops any index concurrently, also a B-tree.
+                if self.name != "standby_reader" or not error.diag.message_primary.startswith("could not open relation with OID"):
+                    raise
+                self.retries += 1
+                return
             finally:
                 if not self.connection.closed:
                     cursor.execute("ROLLBACK")
