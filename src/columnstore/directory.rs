@@ -73,7 +73,9 @@ pub struct Entry {
     /// The number of blocks at the segment's end that did not fit into the stripe.
     pub excess_blocks: u16,
     /// The next refresh waits for 2 to this power times the naptime.
-    pub backoff: u16,
+    pub backoff: u8,
+    /// 1 once the stripe has raised the backoff.
+    pub is_short_lived: u8,
     /// Set by [`Directory::update`].
     pub checksum: u64,
 }

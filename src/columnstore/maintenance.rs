@@ -2,10 +2,11 @@
 //!
 //! While a table is written to, work starts when it adds a tenth of the blocks. The rest follows once the table is quiet.
 
+use super::backoff::MAX_BACKOFF;
 use super::coverage::Coverage;
 use super::directory::Directory;
 use super::listing::{Listed, list};
-use super::refresh::{self, DUE_SHARE, MAX_BACKOFF, Refresher};
+use super::refresh::{self, DUE_SHARE, Refresher};
 use super::segment::Segment;
 use super::{am, block_set, settings, vacuum_worker};
 use crate::columnar::mover::throttle::Throttle;
@@ -67,7 +68,7 @@ struct VacuumState {
     running: Option<(Instant, u64)>,
     not_before: Option<Instant>,
     /// The number of consecutive runs that left most blocks changed.
-    failures: u16,
+    failures: u8,
 }
 
 impl VacuumState {
@@ -227,7 +228,8 @@ fn advance(
     let (directory, heap_blocks) = (Directory::of(index), block_set::used_blocks(table));
     let mut refresher = None;
     while pass.next_segment < block_set::segment_count(heap_blocks) {
-        let segment = Segment::read(table, directory, pass.next_segment, heap_blocks)?;
+        let mut segment = Segment::read(table, directory, pass.next_segment, heap_blocks)?;
+        segment.update_backoff(directory)?;
         pass.next_segment += 1;
         pass.coverage.add(&segment);
         if !segment.is_waiting() {

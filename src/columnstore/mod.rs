@@ -6,10 +6,11 @@
 //! - [`directory`], [`block_set`], [`space`]: the pages of the index. [`segment`]: the state of one segment.
 //! - [`am`], [`build`], [`statements`]: index callbacks and DDL. [`refresh`]: copies a segment.
 //! - [`scan`], [`heap_rows`]: reading.
-//! - [`listing`], [`maintenance`], [`vacuum_worker`]: background refreshes.
+//! - [`listing`], [`maintenance`], [`backoff`], [`vacuum_worker`]: background refreshes.
 //! - [`coverage`], [`health`], [`check`], [`sql`]: inspection.
 
 pub mod am;
+mod backoff;
 mod block_set;
 mod build;
 mod check;

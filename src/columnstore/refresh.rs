@@ -1,13 +1,12 @@
 //! Copies the all-visible blocks of a segment into a new stripe, and publishes it.
 
-use super::am;
 use super::block_set::{self, BlockSet, SEGMENT_BLOCKS};
 use super::directory::{Directory, Entry};
 use super::heap_rows::{self, HeapRows};
 use super::pause::{self, Point};
 use super::segment::{RowCounts, Segment};
-use super::settings;
 use super::space::Space;
+use super::{am, backoff};
 use crate::columnar::stripe::extent;
 use crate::columnar::write::stripe_builder::StripeBuilder;
 use crate::monitor::counters::{self, Counter};
@@ -23,42 +22,10 @@ use std::ops::Range;
 
 /// A refresh is due when this share of a segment's blocks can be added.
 pub const DUE_SHARE: f64 = 0.1;
-pub const MAX_BACKOFF: u16 = 8;
-/// A stripe that has lost blocks within this many of its waiting periods has not repaid its refresh.
-const REPAYING_PERIODS: i64 = 4;
 
 /// Whether stripes can be built and read for a table. With `old_snapshot_threshold`, a snapshot would not protect a refresh.
 pub fn is_possible(table: Rel) -> bool {
     table.is_heap() && !compat::snapshots_expire()
-}
-
-/// The microseconds that a segment waits after a refresh.
-fn waiting_period(entry: &Entry) -> i64 {
-    (settings::naptime().as_micros() as i64) << entry.backoff.min(MAX_BACKOFF)
-}
-
-fn is_recent(entry: &Entry, now: i64) -> bool {
-    now.saturating_sub(entry.refreshed_at) < REPAYING_PERIODS * waiting_period(entry)
-}
-
-impl Segment {
-    /// Whether the segment's last refreshes have not repaid their cost.
-    pub(super) fn is_volatile(&self) -> bool {
-        self.entry.backoff >= 2 && is_recent(&self.entry, clock_timestamp())
-    }
-
-    /// Whether the segment was refreshed too recently for another background refresh.
-    pub(super) fn is_waiting(&self) -> bool {
-        (0..waiting_period(&self.entry)).contains(&clock_timestamp().saturating_sub(self.entry.refreshed_at))
-    }
-}
-
-/// The backoff after a refresh of the entry: it grows while stripes lose their blocks soon.
-fn next_backoff(old: &Entry, now: i64) -> u16 {
-    let lost = u32::from(old.copied_blocks).saturating_sub(old.current.count());
-    // A growing table always loses its last block.
-    let has_lost_many = f64::from(lost) > 2.0 + DUE_SHARE * f64::from(old.copied_blocks);
-    if has_lost_many && is_recent(old, now) { old.backoff.saturating_add(1).min(MAX_BACKOFF) } else { old.backoff / 2 }
 }
 
 /// The result of reading a segment.
@@ -139,7 +106,7 @@ impl<'r> Refresher<'r> {
                 retired_first_block: retired.start,
                 retired_blocks: retired.len() as u32,
                 refreshed_at: now,
-                backoff: next_backoff(entry, now),
+                backoff: backoff::after_refresh(entry),
                 ..new
             };
         })?;

@@ -120,7 +120,8 @@ fn refresh_all(table: Rel, index: Rel) -> Result<i64, OrochiError> {
     let mut skipped = 0;
     for number in 0..block_set::segment_count(heap_blocks) {
         check_for_interrupts();
-        let segment = Segment::read(table, directory, number, heap_blocks)?;
+        let mut segment = Segment::read(table, directory, number, heap_blocks)?;
+        segment.update_backoff(directory)?;
         if segment.refreshable_blocks() == 0 {
             continue;
         }

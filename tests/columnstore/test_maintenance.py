@@ -58,13 +58,14 @@ def test_table_without_autovacuum_is_not_vacuumed(make_server):
 
 @pytest.mark.slow
 def test_refreshes_back_off_under_scattered_updates(make_server):
-    _, session = start(make_server)
+    _, session = start(make_server, **{"orochi.columnstore_naptime_ms": "200"})
 
     def update_and_ask():
+        wait_for_coverage(session)
         change(session, "UPDATE t SET k = k + 1 WHERE id % 100 = 0")
         return ok(session, "SELECT FROM orochi.health() WHERE object = 'index public.t_columns' AND detail LIKE '%faster than a refresh repays%'")
 
-    process.wait_until(update_and_ask, 120, "health() reports the backoff", interval=0.2)
+    process.wait_until(update_and_ask, 120, "health() reports the backoff")
     wait_for_coverage(session)
 
 

@@ -1,0 +1,55 @@
+//! Delays the refreshes of segments whose stripes lose their blocks too soon to repay the work.
+//!
+//! The job judges a stripe when it sees the loss. The time until the next refresh would not do, because VACUUM can take long.
+
+use super::block_set::SEGMENT_BLOCKS;
+use super::directory::{Directory, Entry};
+use super::refresh::DUE_SHARE;
+use super::segment::Segment;
+use super::settings;
+use crate::pg::error::OrochiError;
+use crate::pg::server::backend::clock_timestamp;
+
+pub const MAX_BACKOFF: u8 = 8;
+/// A stripe repays its refresh if it keeps its blocks for this many naptimes.
+const REPAYING_NAPTIMES: i64 = 8;
+
+/// The backoff of the stripe that replaces an entry's.
+pub fn after_refresh(old: &Entry) -> u8 {
+    if old.is_short_lived == 0 { old.backoff / 2 } else { old.backoff }
+}
+
+impl Segment {
+    fn is_younger_than(&self, naptimes: i64) -> bool {
+        let age = clock_timestamp().saturating_sub(self.entry.refreshed_at);
+        (0..settings::naptime().as_micros() as i64 * naptimes).contains(&age)
+    }
+
+    /// Whether the segment was refreshed too recently for another background refresh.
+    pub(super) fn is_waiting(&self) -> bool {
+        self.is_younger_than(1 << self.entry.backoff.min(MAX_BACKOFF))
+    }
+
+    /// Whether the segment's last refreshes have not repaid their cost.
+    pub(super) fn is_volatile(&self) -> bool {
+        self.entry.backoff >= 2 && (self.entry.is_short_lived != 0 || self.is_younger_than(REPAYING_NAPTIMES))
+    }
+
+    /// Raises the backoff, once for each stripe, if that has lost many blocks early. The caller must exclude refreshes.
+    pub(super) fn update_backoff(&mut self, directory: Directory) -> Result<(), OrochiError> {
+        let copied = u32::from(self.entry.copied_blocks);
+        // A growing table always loses its last block.
+        let has_lost_many =
+            f64::from(copied.saturating_sub(self.covered_blocks())) > 2.0 + DUE_SHARE * f64::from(copied);
+        if self.entry.is_short_lived != 0 || !has_lost_many || !self.is_younger_than(REPAYING_NAPTIMES) {
+            return Ok(());
+        }
+        let backoff = self.entry.backoff.saturating_add(1).min(MAX_BACKOFF);
+        let raise = |entry: &mut Entry| {
+            entry.is_short_lived = 1;
+            entry.backoff = backoff;
+        };
+        raise(&mut self.entry);
+        directory.update(self.blocks.start / SEGMENT_BLOCKS, raise)
+    }
+}
