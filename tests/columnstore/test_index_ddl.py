@@ -50,8 +50,7 @@ def check_frozen_load(session, first):
     ok(session, "TRUNCATE t")
     ok(session, f"COPY t (id) FROM PROGRAM 'seq {first} {first + ROWS}' (FREEZE)")
     ok(session, "SELECT orochi.columnstore_refresh('t')")
-    # Bulk loads leave uninitialized blocks at the end, which are not all-visible.
-    assert check(session) > [50]
+    assert check(session) == [100]
 
 
 # Creation
@@ -123,7 +122,7 @@ def test_bulk_loaded_table_needs_no_more_vacuum(session):
     ok(session, f"COPY t (id) FROM PROGRAM 'seq {ROWS}'")
     await_older_snapshots(session)
     ok(session, CREATE_INDEX)
-    assert check(session) > [50]
+    assert check(session) == [100]
     assert ok(session, "SELECT unvacuumed_blocks FROM orochi.columnstore_status('t')") == [("0",)]
 
 
@@ -564,7 +563,7 @@ def test_materialized_view(session):
     ok(session, "CREATE MATERIALIZED VIEW m AS TABLE t; CREATE UNIQUE INDEX ON m (id)")
     await_older_snapshots(session)
     assert notices(session, f"CREATE INDEX ON m USING columnstore ({INDEXED})") == []
-    assert check(session, "m") > [50]
+    assert check(session, "m") == [100]
     for refresh in ("REFRESH MATERIALIZED VIEW CONCURRENTLY m", "REFRESH MATERIALIZED VIEW m"):
         write(session)
         ok(session, refresh)

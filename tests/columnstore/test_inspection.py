@@ -236,7 +236,7 @@ def test_create_columnstore_index(session, is_hypertable):
         ok(session, "SELECT orochi.create_hypertable('t', 'id', 10000, migrate_data => true)")
         await_older_snapshots(session)
     assert ok(session, "SELECT orochi.create_columnstore_index('t')") == [("t_id_n_amount_label_note_idx",)]
-    assert check(session, columns=f"{INDEXED}, note") > [50]
+    assert check(session, columns=f"{INDEXED}, note") == [100]
     check_writes(session, columns=f"{INDEXED}, note")
 
 
