@@ -13,6 +13,8 @@ use crate::pg::server::backend::clock_timestamp;
 pub const MAX_BACKOFF: u8 = 8;
 /// A stripe repays its refresh if it keeps its blocks for this many naptimes.
 const REPAYING_NAPTIMES: i64 = 8;
+/// From this backoff on, `health()` says that a segment changes too fast.
+pub const VOLATILE_BACKOFF: u8 = 2;
 
 /// The backoff of the stripe that replaces an entry's.
 pub fn after_refresh(old: &Entry) -> u8 {
@@ -32,7 +34,8 @@ impl Segment {
 
     /// Whether the segment's last refreshes have not repaid their cost.
     pub(super) fn is_volatile(&self) -> bool {
-        self.entry.backoff >= 2 && (self.entry.is_short_lived != 0 || self.is_younger_than(REPAYING_NAPTIMES))
+        self.entry.backoff >= VOLATILE_BACKOFF
+            && (self.entry.is_short_lived != 0 || self.is_younger_than(REPAYING_NAPTIMES))
     }
 
     /// Raises the backoff, once for each stripe, if that has lost many blocks early. The caller must exclude refreshes.
@@ -44,7 +47,21 @@ impl Segment {
         if self.entry.is_short_lived != 0 || !has_lost_many || !self.is_younger_than(REPAYING_NAPTIMES) {
             return Ok(());
         }
-        let backoff = self.entry.backoff.saturating_add(1).min(MAX_BACKOFF);
+        self.raise_backoff(directory, self.entry.backoff.saturating_add(1).min(MAX_BACKOFF))
+    }
+
+    /// Records that writers undo each VACUUM before a refresh can follow it, if most blocks here have changed again.
+    /// The caller must exclude refreshes.
+    pub(super) fn note_futile_vacuums(&mut self, directory: Directory) -> Result<(), OrochiError> {
+        if self.is_volatile() || self.unvacuumed_blocks() as usize * 2 <= self.blocks.len() {
+            return Ok(());
+        }
+        // The segment may never have had a stripe.
+        directory.extend_to(self.blocks.start / SEGMENT_BLOCKS + 1)?;
+        self.raise_backoff(directory, self.entry.backoff.max(VOLATILE_BACKOFF))
+    }
+
+    fn raise_backoff(&mut self, directory: Directory, backoff: u8) -> Result<(), OrochiError> {
         let raise = |entry: &mut Entry| {
             entry.is_short_lived = 1;
             entry.backoff = backoff;

@@ -2,7 +2,7 @@
 //!
 //! While a table is written to, work starts when it adds a tenth of the blocks. The rest follows once the table is quiet.
 
-use super::backoff::MAX_BACKOFF;
+use super::backoff::{MAX_BACKOFF, VOLATILE_BACKOFF};
 use super::coverage::Coverage;
 use super::directory::Directory;
 use super::listing::{Listed, list};
@@ -55,6 +55,8 @@ struct State {
 #[derive(Default, Clone, Copy)]
 struct Pass {
     is_quiet: bool,
+    /// The table is being written to, and its last VACUUMs have left most blocks changed.
+    outruns_vacuum: bool,
     next_segment: u32,
     coverage: Coverage,
     /// The blocks that a refresh could add after a VACUUM.
@@ -162,7 +164,8 @@ impl State {
         let mut pass = self.pass.take().unwrap_or_else(|| {
             let is_quiet = self.seen.is_some_and(|(writes, ..)| writes == listed.writes);
             self.seen = Some((listed.writes, listed.generation, Instant::now()));
-            Pass { is_quiet, ..Pass::default() }
+            let outruns_vacuum = !is_quiet && self.vacuum.failures >= VOLATILE_BACKOFF;
+            Pass { is_quiet, outruns_vacuum, ..Pass::default() }
         });
         self.has_more = true;
         let what = format!("refreshing columnstore index {}", listed.index_name);
@@ -230,6 +233,9 @@ fn advance(
     while pass.next_segment < block_set::segment_count(heap_blocks) {
         let mut segment = Segment::read(table, directory, pass.next_segment, heap_blocks)?;
         segment.update_backoff(directory)?;
+        if pass.outruns_vacuum {
+            segment.note_futile_vacuums(directory)?;
+        }
         pass.next_segment += 1;
         pass.coverage.add(&segment);
         if !segment.is_waiting() {

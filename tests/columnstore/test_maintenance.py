@@ -70,6 +70,19 @@ def test_refreshes_back_off_under_scattered_updates(make_server):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("interval", [0, 0.2])
+def test_health_names_updates_that_outrun_vacuum(make_server, interval):
+    _, session = start(make_server)
+
+    def update_and_ask():
+        change(session, "UPDATE t SET k = k + 1 WHERE id % 100 = 0")
+        return ok(session, "SELECT FROM orochi.health() WHERE object = 'index public.t_columns' AND detail LIKE '%faster than a refresh repays%'")
+
+    process.wait_until(update_and_ask, 120, "health() reports the backoff", interval=interval)
+    wait_for_coverage(session)
+
+
+@pytest.mark.slow
 def test_vacuum_yields_to_ddl(make_server):
     """At this cost limit, the VACUUM would take minutes."""
     _, session = start(make_server, autovacuum_vacuum_cost_delay="100ms", autovacuum_vacuum_cost_limit="1", deadlock_timeout="50ms")
