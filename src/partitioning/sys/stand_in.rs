@@ -12,30 +12,14 @@ guarded! {
     fn make_new_heap(table: Oid, tablespace: Oid, method: Oid, persistence: std::ffi::c_char, lock: LOCKMODE) -> Oid;
 }
 
-/// The columns of pg_class that describe the files of a table.
-struct Files {
-    file: pg_sys::Oid,
-    storage: Oid,
-    oldest: (pg_sys::TransactionId, pg_sys::TransactionId),
-    size: (i32, f32, i32),
-}
-
-impl Files {
-    fn of(form: &pg_sys::FormData_pg_class) -> Self {
-        Self {
-            file: form.relfilenode,
-            storage: form.reltoastrelid,
-            oldest: (form.relfrozenxid, form.relminmxid),
-            size: (form.relpages, form.reltuples, form.relallvisible),
-        }
-    }
-
-    fn store_in(&self, form: &mut pg_sys::FormData_pg_class) {
-        form.relfilenode = self.file;
-        form.reltoastrelid = self.storage;
-        (form.relfrozenxid, form.relminmxid) = self.oldest;
-        (form.relpages, form.reltuples, form.relallvisible) = self.size;
-    }
+/// Copies the columns of pg_class that describe the files of a table.
+fn copy_file_columns(from: &pg_sys::FormData_pg_class, to: &mut pg_sys::FormData_pg_class) {
+    to.relfilenode = from.relfilenode;
+    to.reltoastrelid = from.reltoastrelid;
+    to.relfrozenxid = from.relfrozenxid;
+    to.relminmxid = from.relminmxid;
+    to.reltuples = from.reltuples;
+    compat::copy_page_counts(from, to);
 }
 
 /// The table that has taken over the rows.
@@ -55,17 +39,17 @@ impl StandIn {
             let own = make_new_heap(table, space, method, persistence, pg_sys::AccessExclusiveLock as LOCKMODE);
             copy_missing_values(open.rel().desc(), table, own);
             let successor = OpenRel::table(own, LockMode::NoLock);
-            let [filled, empty] = [&open, &successor].map(|open| Files::of(&*(*open.rel().raw()).rd_rel));
-            change_class(table, |form| empty.store_in(form));
-            change_class(own, |form| filled.store_in(form));
+            let [filled, empty] = [&open, &successor].map(|open| *(*open.rel().raw()).rd_rel);
+            change_class(table, |form| copy_file_columns(&empty, form));
+            change_class(own, |form| copy_file_columns(&filled, form));
             compat::hand_over_file(open.rel().raw(), successor.rel().raw());
             drop((open, successor));
-            for storage in [filled.storage, empty.storage] {
+            for storage in [filled.reltoastrelid, empty.reltoastrelid] {
                 if storage != pg_sys::InvalidOid {
                     pg_sys::deleteDependencyRecordsFor(pg_sys::RelationRelationId, storage, false);
                 }
             }
-            for (storage, owner) in [(filled.storage, own), (empty.storage, table)] {
+            for (storage, owner) in [(filled.reltoastrelid, own), (empty.reltoastrelid, table)] {
                 if storage != pg_sys::InvalidOid {
                     let [storage, owner] = [storage, owner].map(address);
                     pg_sys::recordDependencyOn(&storage, &owner, pg_sys::DependencyType::DEPENDENCY_INTERNAL);

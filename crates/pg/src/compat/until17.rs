@@ -161,6 +161,12 @@ pub unsafe fn create_foreign_key(key: &ForeignKey, partition: pg_sys::Oid, colum
     }
 }
 
+/// Copies the counts of all and all-visible pages.
+pub fn copy_page_counts(from: &pg_sys::FormData_pg_class, to: &mut pg_sys::FormData_pg_class) {
+    to.relpages = from.relpages;
+    to.relallvisible = from.relallvisible;
+}
+
 /// Forgets how many pages a relation had.
 pub fn forget_pages(form: &mut pg_sys::FormData_pg_class) {
     form.relpages = 0;
