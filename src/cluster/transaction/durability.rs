@@ -10,10 +10,10 @@ use crate::pg::compat::locks;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::TransactionId;
 use crate::pg::server::{self, database};
+use crate::pg::session_state::PerTransaction;
 use crate::pg::transaction::callbacks::Event;
 use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::{commit_guard, sequence_wal};
-use std::cell::Cell;
 
 /// What the current transaction does for a distributed one that another node coordinates.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub enum Step {
 }
 
 thread_local! {
-    static STEP: Cell<Option<Step>> = const { Cell::new(None) };
+    static STEP: PerTransaction<Option<Step>> = PerTransaction::default();
 }
 
 pub fn current_xid() -> Option<TransactionId> {
@@ -31,16 +31,16 @@ pub fn current_xid() -> Option<TransactionId> {
 }
 
 pub fn step() -> Option<Step> {
-    STEP.get()
+    PerTransaction::get(&STEP)
 }
 
 pub fn set_step(step: Option<Step>) {
-    STEP.set(step);
+    PerTransaction::set(&STEP, step);
 }
 
 /// Protects the wait for the standby that follows. Raises nothing.
 pub fn guard() {
-    if STEP.get().is_some() {
+    if step().is_some() {
         commit_guard::force_synchronous();
     }
     // A copy of a node counts too.
@@ -67,9 +67,8 @@ pub fn before_event(event: Event) {
 pub fn after_event(event: Event) {
     match event {
         Event::PreCommit if current_xid().is_some() => guard(),
-        Event::PreCommit => {}
         Event::PrePrepare => guard(),
-        _ => STEP.set(None),
+        _ => {}
     }
 }
 

@@ -46,13 +46,14 @@ use super::{participant, sequences, session};
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::exhaustion;
+use crate::pg::session_state::PerTransaction;
 use crate::pg::transaction::callbacks::{self, Event};
 use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::state;
 use crate::pg::{pg_sys, server};
 use durability::Step;
 use pgrx::PgSqlErrorCode;
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::ffi::CStr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -75,12 +76,12 @@ struct Prepared {
 
 thread_local! {
     static PREPARED: RefCell<Option<Prepared>> = const { RefCell::new(None) };
-    static HAS_DEFERRABLE_CHECKS: Cell<bool> = const { Cell::new(false) };
+    static HAS_DEFERRABLE_CHECKS: PerTransaction<bool> = PerTransaction::default();
 }
 
 /// The transaction writes a table with deferrable constraints.
 pub fn expect_deferred_checks() {
-    HAS_DEFERRABLE_CHECKS.set(true);
+    PerTransaction::set(&HAS_DEFERRABLE_CHECKS, true);
 }
 
 /// Once, in `_PG_init`, before the callbacks that write at the end of a transaction: the last one registered runs
@@ -114,7 +115,6 @@ extern "C-unwind" fn at_transaction_event(event: Event) {
         durability::before_event(event);
         if event.is_end() {
             stamps::after_end(event);
-            HAS_DEFERRABLE_CHECKS.set(false);
         }
     }
     if !transport::is_unused() {
@@ -129,7 +129,6 @@ extern "C-unwind" fn at_transaction_event(event: Event) {
     }
     if event.is_end() {
         unseen::forget();
-        serializable::set_uses_local_rows(false);
         transport::budget::at_end_of_transaction();
     }
 }
@@ -217,7 +216,7 @@ fn prepare_to_commit(mut links: Links) -> Result<(), OrochiError> {
     }
     let map = map::current()?.ok_or_else(|| OrochiError::Internal("the cluster map is missing".into()))?;
     // Deferred triggers must have run before certification. They may also wait for a session that waits for another node's prepared part.
-    let checks_first = is_serializable || HAS_DEFERRABLE_CHECKS.get() && links.len() > 1;
+    let checks_first = is_serializable || PerTransaction::get(&HAS_DEFERRABLE_CHECKS) && links.len() > 1;
     let is_known = |link: &Rc<Link>| link.has_written_rows.get() && !checks_first;
     let (mut writers, unsure): (Links, Links) = links.iter().cloned().partition(is_known);
     let (others, readers) = self::writers(unsure)?;

@@ -20,6 +20,7 @@ use crate::pg::error::OrochiError;
 use crate::pg::node::Ref;
 use crate::pg::server;
 use crate::pg::server::shmem::Area;
+use crate::pg::session_state::PerTransaction;
 use crate::pg::storage::locks::Lock;
 use crate::pg::transaction::ids::{self, Xid};
 use crate::pg::transaction::query_snapshot::RetainedSnapshot;
@@ -29,7 +30,6 @@ use crate::pg::transaction::state;
 use crate::pg::transaction::visible_set::VisibleSet;
 use crate::pg::{LockMode, pg_sys};
 use pgrx::PgSqlErrorCode;
-use std::cell::Cell;
 use std::cmp::Reverse;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::SeqCst};
@@ -61,9 +61,9 @@ pub struct Seen {
 
 thread_local! {
     /// `None` if the transaction has an ordinary snapshot.
-    pub static SEEN: Cell<Option<Seen>> = const { Cell::new(None) };
+    pub static SEEN: PerTransaction<Option<Seen>> = PerTransaction::default();
     /// The transaction may have read rows that this node stores.
-    static USES_LOCAL_ROWS: Cell<bool> = const { Cell::new(false) };
+    static USES_LOCAL_ROWS: PerTransaction<bool> = PerTransaction::default();
 }
 
 /// Raises nothing.
@@ -73,11 +73,11 @@ pub fn is_active() -> bool {
 
 /// Raises nothing.
 pub fn set_uses_local_rows(uses: bool) {
-    USES_LOCAL_ROWS.set(uses);
+    PerTransaction::set(&USES_LOCAL_ROWS, uses);
 }
 
 pub fn uses_local_rows() -> bool {
-    USES_LOCAL_ROWS.get()
+    PerTransaction::get(&USES_LOCAL_ROWS)
 }
 
 /// Records whether a plan can read a user table of this node.
@@ -132,7 +132,7 @@ fn certify_here() -> Result<(), OrochiError> {
         writer >= with_epoch(snapshot.snap().oldest().into()) && snapshot.snap().is_concurrent(id) && id.did_commit();
     let last_seen = Timestamp { era: last.seen[0].load(SeqCst), tick: last.seen[1].load(SeqCst) };
     // The present is an upper bound in the other measure.
-    let (is_older, age, seen) = match SEEN.get() {
+    let (is_older, age, seen) = match PerTransaction::get(&SEEN) {
         Some(seen) => {
             let present = RetainedSnapshot::take();
             let age = age_of(present.snap());

@@ -8,15 +8,15 @@ use crate::cluster::sys::client::libpq::TransactionState;
 use crate::pg::error::OrochiError;
 use crate::pg::server;
 use crate::pg::server::process;
+use crate::pg::session_state::PerTransaction;
 use pgrx::PgSqlErrorCode;
-use std::cell::Cell;
 use std::rc::Rc;
 
 /// Idle links are closed when a session has more links than this.
 const MAX_IDLE_LINKS: usize = 16;
 
 thread_local! {
-    static REFUSES_NEW: Cell<bool> = const { Cell::new(false) };
+    static REFUSES_NEW: PerTransaction<bool> = PerTransaction::default();
 }
 
 /// The session's connection to a node, in a transaction. Each statement runs with the roles and settings in effect when it is sent.
@@ -76,11 +76,11 @@ pub fn to_autocommit(id: NodeId) -> Result<Rc<Link>, OrochiError> {
 
 /// Whether the transaction can begin one on a node that it has not used yet: not if it has to see the same moment on all of them.
 pub fn refuse_new(refused: bool) {
-    REFUSES_NEW.set(refused);
+    PerTransaction::set(&REFUSES_NEW, refused);
 }
 
 fn check_new(id: NodeId) -> Result<(), OrochiError> {
-    if !REFUSES_NEW.get() {
+    if !PerTransaction::get(&REFUSES_NEW) {
         return Ok(());
     }
     Err(OrochiError::OperationFailed {

@@ -1,6 +1,6 @@
 //! Where the fence is checked: at login, when a statement starts, and before a commit.
 
-use super::{IS_ADMITTED, IS_EXEMPT, MESSAGE, Mode, check, closure, explain, is_closed, sessions};
+use super::{IS_ADMITTED, MESSAGE, Mode, check, closure, explain, is_closed, sessions};
 use crate::pg::catalog::{self, Catalog, lookup};
 use crate::pg::compat::workers::Port;
 use crate::pg::error::OrRaise;
@@ -81,7 +81,6 @@ unsafe extern "C-unwind" fn check_login(port: *const Port) {
 extern "C-unwind" fn at_transaction_event(event: Event) {
     if !event.is_before_end() {
         IS_ADMITTED.set(false);
-        IS_EXEMPT.set(false);
     } else if is_closed() {
         check_commit();
     }

@@ -15,6 +15,7 @@ use crate::cluster::metadata::map::{self, NodeId};
 use crate::pg::error::OrochiError;
 use crate::pg::server::shmem::{self, Area};
 use crate::pg::server::{self, backend, process, replication};
+use crate::pg::session_state::PerTransaction;
 use crate::pg::transaction::commit_guard;
 use peers::Peers;
 use pgrx::PgSqlErrorCode;
@@ -62,7 +63,7 @@ thread_local! {
     /// The current transaction has passed the fence before.
     static IS_ADMITTED: Cell<bool> = const { Cell::new(false) };
     /// The current transaction repairs this server.
-    static IS_EXEMPT: Cell<bool> = const { Cell::new(false) };
+    static IS_EXEMPT: PerTransaction<bool> = PerTransaction::default();
     static IS_TREATED_AS_CLIENT: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -123,7 +124,7 @@ fn closure() -> Option<(Mode, Duration)> {
         Mode::Probation => now() >= time,
         _ => false,
     };
-    if is_open || IS_EXEMPT.get() || server::in_recovery() || !settings::FENCING.get() {
+    if is_open || PerTransaction::get(&IS_EXEMPT) || server::in_recovery() || !settings::FENCING.get() {
         return None;
     }
     let is_final = matches!(mode, Mode::Isolated | Mode::Superseded | Mode::Detached);
@@ -186,7 +187,7 @@ fn is_client() -> bool {
 
 /// Lets the current transaction through.
 pub fn exempt_transaction() {
-    IS_EXEMPT.set(true);
+    PerTransaction::set(&IS_EXEMPT, true);
 }
 
 /// Why this server is fenced, and the repair.

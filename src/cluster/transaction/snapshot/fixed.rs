@@ -16,6 +16,7 @@ use crate::cluster::transport::{self, Link};
 use crate::pg::access::heap;
 use crate::pg::catalog::lookup;
 use crate::pg::error::OrochiError;
+use crate::pg::session_state::PerTransaction;
 use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::query_snapshot::RetainedSnapshot;
 use crate::pg::transaction::visible_set::VisibleSet;
@@ -44,10 +45,11 @@ enum Fixed {
 }
 
 thread_local! {
+    /// Read for every query, so it is a plain cell that [`forget`] resets.
     static FIXED: Cell<Fixed> = const { Cell::new(Fixed::No) };
-    static OTHERS: RefCell<BTreeSet<NodeId>> = const { RefCell::new(BTreeSet::new()) };
+    static OTHERS: PerTransaction<BTreeSet<NodeId>> = PerTransaction::default();
     /// Conflict detection treats the transaction as a writer, although it is READ ONLY.
-    static IS_REREGISTERED: Cell<bool> = const { Cell::new(false) };
+    static IS_REREGISTERED: PerTransaction<bool> = PerTransaction::default();
     /// An earlier transaction of the session has needed more nodes than its first query.
     static EXPECTS_MORE: Cell<bool> = const { Cell::new(false) };
     static UNREACHABLE: RefCell<Vec<(Node, Instant)>> = const { RefCell::new(Vec::new()) };
@@ -56,10 +58,6 @@ thread_local! {
 /// The transaction is over.
 pub fn forget() {
     FIXED.set(Fixed::No);
-    OTHERS.take();
-    IS_REREGISTERED.set(false);
-    SEEN.set(None);
-    transport::refuse_new(false);
 }
 
 /// Raises nothing.
@@ -127,7 +125,7 @@ pub fn cover(reads: &Reads, mut local: Tables, is_nested: bool) -> Result<bool, 
         take(links, &local, &remote)?;
     }
     FIXED.set(if takes_all { Fixed::All } else { Fixed::Partly });
-    OTHERS.set(needed);
+    PerTransaction::set(&OTHERS, needed);
     transport::refuse_new(takes_all);
     Ok(is_first)
 }
@@ -143,7 +141,8 @@ fn starts_on_all_nodes(reads: &Reads, reads_rows: bool, is_nested: bool) -> bool
 }
 
 fn needs_more_nodes(reads: &Reads, needed: &BTreeSet<NodeId>) -> bool {
-    OTHERS.with_borrow(|others| !needed.is_subset(others)) || reads.runs_user_code && FIXED.get() == Fixed::Partly
+    let has_new_nodes = PerTransaction::with(&OTHERS, |others| !needed.is_subset(others));
+    has_new_nodes || reads.runs_user_code && FIXED.get() == Fixed::Partly
 }
 
 fn connect_all(map: &ClusterMap, needed: &BTreeSet<NodeId>) -> Result<Vec<Rc<Link>>, OrochiError> {
@@ -180,7 +179,8 @@ fn take(mut links: Vec<Rc<Link>>, local: &Tables, remote: &Tables) -> Result<(),
         }
         let unused = std::mem::replace(&mut unused, Advance::Expected);
         let advance = |is_used| if is_used { Advance::Forbidden } else { unused };
-        let purpose = |node| Purpose::Transaction(advance(OTHERS.with_borrow(|others| others.contains(&node))));
+        let purpose =
+            |node| Purpose::Transaction(advance(PerTransaction::with(&OTHERS, |others| others.contains(&node))));
         before_open(advance(is_used_here));
         let Some(taken) = poll::attempt(&links, purpose, &remote, local)? else { return Ok(None) };
         Ok(adopt(&taken, advance(is_used_here))?.then_some(()))
@@ -189,14 +189,17 @@ fn take(mut links: Vec<Rc<Link>>, local: &Tables, remote: &Tables) -> Result<(),
 
 /// PostgreSQL excuses a read-only transaction from some conflicts, depending on which commits preceded its original snapshot.
 fn relies_on_original_snapshot() -> bool {
-    state::is_serializable() && state::is_read_only() && !IS_REREGISTERED.get() && Xid::top_if_assigned().is_none()
+    state::is_serializable()
+        && state::is_read_only()
+        && !PerTransaction::get(&IS_REREGISTERED)
+        && Xid::top_if_assigned().is_none()
 }
 
 /// On each node, before its clock is read.
 pub fn before_open(advance: Advance) {
     if advance == Advance::Expected && relies_on_original_snapshot() {
         serializable::register_as_writer();
-        IS_REREGISTERED.set(true);
+        PerTransaction::set(&IS_REREGISTERED, true);
     }
 }
 
@@ -219,7 +222,7 @@ pub fn adopt(taken: &Taken, advance: Advance) -> Result<bool, OrochiError> {
     // Check: `GetTransactionSnapshot`, `GetSerializableTransactionSnapshot`.
     taken.overwrite(snapshot);
     let newest_commit = commit_order::read(Timeline::newest_commit).min(taken.timestamp);
-    SEEN.set(Some(Seen { timestamp: taken.timestamp, newest_commit }));
+    PerTransaction::set(&SEEN, Some(Seen { timestamp: taken.timestamp, newest_commit }));
     note_use();
     Ok(true)
 }
@@ -229,7 +232,7 @@ pub fn renew() {
     let snapshot = RetainedSnapshot::of_transaction().snap();
     VisibleSet::now().overwrite(snapshot);
     snapshot.set_label(reader::COMPLETE);
-    SEEN.set(None);
+    PerTransaction::set(&SEEN, None);
     note_use();
 }
 
