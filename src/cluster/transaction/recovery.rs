@@ -10,6 +10,7 @@ use crate::cluster::transport::{self, credentials, failover, node_query, standby
 use crate::monitor::counters::{self, Counter};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database, top_level, worker};
+use crate::pg::session_state::Scoped;
 use crate::pg::spi;
 use crate::pg::transaction::subtransaction;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
@@ -139,10 +140,8 @@ fn end(name: &str, Outcome { is_committed, timestamp }: Outcome) -> bool {
     let statement =
         if is_committed { stamps::commit_statement(name, timestamp) } else { format!("ROLLBACK PREPARED '{name}'") };
     let statement = CString::new(statement).unwrap_or_default();
-    stamps::IS_RECOVERING.set(true);
-    let is_finished = worker::attempt(|| top_level::execute(&statement)).is_ok();
-    stamps::IS_RECOVERING.set(false);
-    is_finished
+    let _recovering = Scoped::set(&stamps::IS_RECOVERING, true);
+    worker::attempt(|| top_level::execute(&statement)).is_ok()
 }
 
 /// Deletes the decisions that no participant needs: each had prepared before the decision, and has finished since.

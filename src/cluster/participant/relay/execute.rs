@@ -18,6 +18,7 @@ use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys;
 use crate::pg::server::identity::{CurrentUser, role_oid};
 use crate::pg::server::{owner_code, placeholders, session_settings};
+use crate::pg::session_state::Scoped;
 use crate::pg::transaction::state;
 use lru::LruCache;
 use pgrx::PgSqlErrorCode;
@@ -57,8 +58,12 @@ pub fn origin() -> Option<Origin> {
     ORIGIN.get()
 }
 
-/// The state of the enclosing statement.
-struct Frame(Option<Origin>, Caller);
+/// Restores the state of the enclosing statement when it is dropped.
+struct Frame {
+    _depth: Scoped<Cell<usize>>,
+    _origin: Scoped<Cell<Option<Origin>>>,
+    outer_caller: Caller,
+}
 
 impl Frame {
     fn enter(request: &Request) -> Result<Self, OrochiError> {
@@ -70,16 +75,17 @@ impl Frame {
                 hint: Some("Check for triggers that fire each other."),
             });
         }
-        DEPTH.set(depth() + 1);
-        Ok(Self(ORIGIN.replace(Some(request.origin)), request.caller.adopt()))
+        Ok(Self {
+            _depth: Scoped::set(&DEPTH, depth() + 1),
+            _origin: Scoped::set(&ORIGIN, Some(request.origin)),
+            outer_caller: request.caller.adopt(),
+        })
     }
 }
 
 impl Drop for Frame {
     fn drop(&mut self) {
-        DEPTH.set(depth() - 1);
-        ORIGIN.set(self.0);
-        self.1.adopt();
+        self.outer_caller.adopt();
     }
 }
 
