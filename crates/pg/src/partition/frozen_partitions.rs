@@ -3,16 +3,23 @@
 
 use crate::catalog::invalidation::Listener;
 use crate::pg_sys::{self, Oid};
+use crate::session_state::Scoped;
 use crate::{LockMode, OpenRel, Rel};
 use std::cell::Cell;
 
+/// The table, the descriptor that it keeps, and the transaction.
+type Frozen = (pg_sys::Relation, pg_sys::PartitionDesc, pg_sys::TransactionId);
+
 thread_local! {
-    /// The table, the descriptor that it keeps, and the transaction.
-    static FROZEN: Cell<Option<(pg_sys::Relation, pg_sys::PartitionDesc, pg_sys::TransactionId)>> = const { Cell::new(None) };
+    static FROZEN: Cell<Option<Frozen>> = const { Cell::new(None) };
 }
 
 /// Until it is dropped this process sees a table with the partitions that it had at first.
-pub struct FrozenPartitions(OpenRel);
+pub struct FrozenPartitions {
+    /// Dropped before the table is closed.
+    _scope: Scoped<Cell<Option<Frozen>>>,
+    table: OpenRel,
+}
 
 impl FrozenPartitions {
     /// The table must be locked against others who attach or detach, and no statement read it meanwhile. `None` if another table is frozen.
@@ -26,18 +33,15 @@ impl FrozenPartitions {
         let open = OpenRel::table(table.oid(), LockMode::NoLock);
         let table = open.rel().raw();
         // SAFETY: the table is open and partitioned, in a transaction that is about to write.
-        FROZEN.set(Some(unsafe {
-            (table, pg_sys::RelationGetPartitionDesc(table, false), pg_sys::GetTopTransactionId())
-        }));
-        Some(Self(open))
+        let frozen = unsafe { (table, pg_sys::RelationGetPartitionDesc(table, false), pg_sys::GetTopTransactionId()) };
+        Some(Self { _scope: Scoped::set(&FROZEN, Some(frozen)), table: open })
     }
 }
 
 impl Drop for FrozenPartitions {
     fn drop(&mut self) {
-        FROZEN.set(None);
         // SAFETY: the table is open; PostgreSQL makes a descriptor when it next needs one.
-        unsafe { (*self.0.rel().raw()).rd_partdesc = std::ptr::null_mut() };
+        unsafe { (*self.table.rel().raw()).rd_partdesc = std::ptr::null_mut() };
     }
 }
 

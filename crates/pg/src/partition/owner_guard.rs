@@ -7,6 +7,7 @@
 
 use crate::catalog::object_access::Listener;
 use crate::pg_sys::{self, Oid};
+use crate::session_state::Scoped;
 use crate::{LockMode, OpenRel, Rel, compat, server};
 use std::cell::Cell;
 use std::ffi::c_int;
@@ -33,7 +34,7 @@ pub(crate) fn fold_index_expressions(table: Rel, owner: Oid) -> Vec<OpenRel> {
 /// Function calls switch to the owner while this lives. Its creator restores the user and the security context.
 pub struct OwnerGuard {
     /// An index expression may cause another partition to be attached.
-    outer: Option<Oid>,
+    _owner: Scoped<Cell<Option<Oid>>>,
     _listener: Listener,
 }
 
@@ -47,13 +48,7 @@ impl OwnerGuard {
         let context = context & !DEFINER | pg_sys::SECURITY_RESTRICTED_OPERATION as c_int;
         // SAFETY: assigns two variables of this process.
         unsafe { pg_sys::SetUserIdAndSecContext(user, context) };
-        Self { outer: OWNER.replace(Some(owner)), _listener: Listener::dropping_privileges(switch_to_owner) }
-    }
-}
-
-impl Drop for OwnerGuard {
-    fn drop(&mut self) {
-        OWNER.set(self.outer);
+        Self { _owner: Scoped::set(&OWNER, Some(owner)), _listener: Listener::dropping_privileges(switch_to_owner) }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The state of this backend: its kind, the client's statement and the active portal.
 
 use crate::pg_sys;
+use crate::session_state::Scoped;
 use std::cell::Cell;
 use std::ffi::{CStr, c_char};
 
@@ -69,7 +70,7 @@ thread_local! {
 /// Replaces `debug_query_string`, by which hooks recognize the statement that a backend has received, until it is dropped.
 pub struct NestedStatement {
     enclosing: *const c_char,
-    original: Option<*const c_char>,
+    _original: Scoped<Cell<Option<*const c_char>>>,
 }
 
 impl NestedStatement {
@@ -80,13 +81,13 @@ impl NestedStatement {
     pub unsafe fn enter(text: *const c_char) -> Self {
         // SAFETY: only the main thread uses the variable.
         let enclosing = unsafe { std::ptr::replace(&raw mut pg_sys::debug_query_string, text) };
-        Self { enclosing, original: ORIGINAL_STATEMENT.replace(ORIGINAL_STATEMENT.get().or(Some(enclosing))) }
+        let original = ORIGINAL_STATEMENT.get().unwrap_or(enclosing);
+        Self { enclosing, _original: Scoped::set(&ORIGINAL_STATEMENT, Some(original)) }
     }
 }
 
 impl Drop for NestedStatement {
     fn drop(&mut self) {
-        ORIGINAL_STATEMENT.set(self.original);
         // SAFETY: the enclosing statement still runs, so its text is valid.
         unsafe { pg_sys::debug_query_string = self.enclosing };
     }
