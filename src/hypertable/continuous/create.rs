@@ -14,6 +14,7 @@ use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{Planner, Ref, items};
 use crate::pg::pg_sys::{self, AttrNumber, Oid, Query};
+use crate::pg::session_state::Scoped;
 use crate::pg::{LockMode, OidExt, OpenRel, qualified_name, server, spi};
 use pgrx::spi::{quote_identifier, quote_literal};
 use std::cell::Cell;
@@ -34,10 +35,8 @@ thread_local! {
 }
 
 fn as_new_part(storage: Oid, body: impl FnOnce()) {
-    // An error rolls the table back, so a stale OID matches nothing.
-    NEW_PART.set(Some(storage));
+    let _scope = Scoped::set(&NEW_PART, Some(storage));
     body();
-    NEW_PART.set(None);
 }
 
 /// Whether a table stores the rows or the state of a continuous aggregate. Reads only catalogs.

@@ -5,7 +5,7 @@
 use super::aggregate::Aggregate;
 use super::parse_tree::{dropped, qualified_relation, relation, string};
 use super::{privileges, retention, state, triggers, unsupported, validate};
-use crate::cluster::ddl::{is_here, while_set};
+use crate::cluster::ddl::is_here;
 use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::Span;
 use crate::partitioning::parts::{self, FollowUp, Stage};
@@ -14,6 +14,7 @@ use crate::pg::catalog::relations::{self, sql_name};
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{NodeRef, Ref, child, children, field, items};
 use crate::pg::pg_sys::{self, DropBehavior, ObjectType, Oid};
+use crate::pg::session_state::Scoped;
 use crate::pg::{LockMode, OpenRel, partition, server, spi};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -28,7 +29,10 @@ thread_local! {
 
 /// Runs this module's own DDL, which the hooks leave alone.
 pub(super) fn unobserved<R>(body: impl FnOnce() -> R) -> R {
-    server::with_system_names(|| while_set(&UNOBSERVED, body))
+    server::with_system_names(|| {
+        let _scope = Scoped::set(&UNOBSERVED, true);
+        body()
+    })
 }
 
 pub(super) fn is_unobserved() -> bool {
