@@ -5,6 +5,7 @@ use crate::pg::ffi::headers::PartitionKeyData as Key;
 use crate::pg::memory::ContextOwned;
 use crate::pg::partition::RelationGetPartitionKey;
 use crate::pg::pg_sys::{self, Oid};
+use crate::pg::session_state::Scoped;
 use crate::pg::{OpenRel, Rel, server};
 use std::cell::{Cell, RefCell};
 use std::panic::AssertUnwindSafe;
@@ -75,7 +76,6 @@ pub fn without_columns(tables: &[Oid], body: impl FnOnce()) {
     struct Restore(usize);
     impl Drop for Restore {
         fn drop(&mut self) {
-            IS_HIDING.set(false);
             for key in
                 HIDDEN.with_borrow_mut(|hidden| hidden.split_off(self.0)).iter().filter_map(|(_, key)| key.upgrade())
             {
@@ -101,9 +101,10 @@ pub fn without_columns(tables: &[Oid], body: impl FnOnce()) {
 /// Hides the keys that an invalidation has freed. DDL requires that its table is closed, so the entries cannot be pinned.
 fn hide() {
     // SAFETY: reads a variable of this process. A backend that is terminated exits without unwinding.
-    if !server::in_transaction() || unsafe { pg_sys::proc_exit_inprogress } || IS_HIDING.replace(true) {
+    if !server::in_transaction() || unsafe { pg_sys::proc_exit_inprogress } || IS_HIDING.get() {
         return;
     }
+    let _scope = Scoped::set(&IS_HIDING, true);
     for position in 0..HIDDEN.with_borrow(Vec::len) {
         let (table, key) = HIDDEN.with_borrow(|hidden| hidden[position].clone());
         let Some(open) = (key.strong_count() == 0).then(|| OpenRel::locked(table)).flatten() else { continue };
@@ -112,5 +113,4 @@ fn hide() {
         key.upgrade().into_iter().for_each(|key| unsafe { (**key).partnatts = 0 });
         HIDDEN.with_borrow_mut(|hidden| hidden[position].1 = key);
     }
-    IS_HIDING.set(false);
 }
