@@ -11,11 +11,11 @@ use crate::pg::compat::int_list;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::shmem::Area;
+use crate::pg::session_state::PerTransaction;
 use crate::pg::transaction::horizon::log_recovery_conflict;
 use crate::pg::transaction::ids::{Xid, current_full_xid};
 use crate::pg::transaction::snapshot::{Kind, Snap};
 use crate::pg::{LockMode, OidExt, OpenRel, Rel, server};
-use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Tables are hashed to slots. A collision can only cause a spurious error for an old snapshot.
@@ -58,28 +58,23 @@ pub fn record(table: Oid) {
     } else if let Some(rewrites) = AREA.get() {
         rewrites.of(table.oid()).fetch_max(xid, Ordering::Relaxed);
         rewrites.newest.fetch_max(xid, Ordering::Relaxed);
-        HAS_MADE_HEAPS.set(true);
+        PerTransaction::set(&HAS_MADE_HEAPS, true);
         activity::touch();
     }
 }
 
 thread_local! {
     /// Whether this transaction has converted a table to a heap.
-    static HAS_MADE_HEAPS: Cell<bool> = const { Cell::new(false) };
+    static HAS_MADE_HEAPS: PerTransaction<bool> = PerTransaction::default();
 }
 
 /// Logs a recovery conflict just before commit. An earlier record would miss standby queries that start in between.
 pub fn log_conflicts() {
-    if HAS_MADE_HEAPS.get() {
+    if PerTransaction::get(&HAS_MADE_HEAPS) {
         // Any table stands for the database.
         let table = OpenRel::table(Catalog::Relation.oid(), LockMode::AccessShare);
         log_recovery_conflict(table.rel(), Xid::top());
     }
-}
-
-/// Call when the transaction ends.
-pub fn forget() {
-    HAS_MADE_HEAPS.set(false);
 }
 
 /// Whether a snapshot may predate any of these rewrites. Called for every query, and raises nothing.

@@ -50,7 +50,6 @@ extern "C-unwind" fn end_transaction(event: Event) {
             superseded::forget_own();
             route::forget_progress();
             pressure::forget_statement();
-            rewrites::forget();
             if activity::forget() && event != Event::Abort {
                 workers::ask();
             }
