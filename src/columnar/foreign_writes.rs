@@ -43,6 +43,7 @@ static HAS_PENDING: AtomicBool = AtomicBool::new(false);
 
 thread_local! {
     static PENDING: RefCell<Pending> = RefCell::default();
+    /// Never reset: it only matches an error for the same file and block.
     static LAST_MISSING_BLOCK: Cell<Option<MissingBlock>> = const { Cell::new(None) };
 }
 

@@ -20,7 +20,7 @@ use crate::pg::{LockMode, OpenRel, Rel};
 use std::cell::Cell;
 
 thread_local! {
-    /// The latest new version, if its keys are known not to conflict.
+    /// The latest new version, if its keys are known not to conflict. It lasts until the next update.
     static CHECKED_VERSION: Cell<Option<(Oid, RowNumber)>> = const { Cell::new(None) };
 }
 

@@ -20,6 +20,7 @@ const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 const DELAY_PER_ATTEMPT_TIME: u32 = 4;
 
 thread_local! {
+    /// An error leaves it set on purpose, until [`take_culprit`].
     static CULPRIT: Cell<Option<(i32, Instant)>> = const { Cell::new(None) };
 }
 

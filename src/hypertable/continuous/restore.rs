@@ -23,7 +23,7 @@ use std::cell::RefCell;
 const STATE_LOCK_CLASS: u16 = 91;
 
 thread_local! {
-    /// The state tables that this session has loaded.
+    /// The state tables that this session has loaded. Like their session locks, entries survive a rollback.
     static LOADED: RefCell<Vec<Oid>> = const { RefCell::new(Vec::new()) };
 }
 
