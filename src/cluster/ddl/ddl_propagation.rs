@@ -7,6 +7,7 @@ use crate::cluster::transaction::ddl_lock;
 use crate::cluster::transport::{self, Link};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::session_settings;
+use crate::pg::session_state::Scoped;
 use crate::pg::types::jsonb::JsonbArgument;
 use crate::pg::{server, spi};
 use pgrx::prelude::*;
@@ -40,13 +41,7 @@ pub fn here<R>(body: impl FnOnce() -> R) -> R {
 
 /// Runs `body` with a flag set, and restores the flag afterwards, also on an error.
 pub fn while_set<R>(flag: &'static LocalKey<Cell<bool>>, body: impl FnOnce() -> R) -> R {
-    struct RestoreFlag(&'static LocalKey<Cell<bool>>, bool);
-    impl Drop for RestoreFlag {
-        fn drop(&mut self) {
-            self.0.set(self.1);
-        }
-    }
-    let _restore = RestoreFlag(flag, flag.replace(true));
+    let _scope = Scoped::set(flag, true);
     body()
 }
 

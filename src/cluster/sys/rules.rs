@@ -6,6 +6,7 @@
 use crate::pg::catalog::invalidation::Listener;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, Oid};
+use crate::pg::session_state::Scoped;
 use crate::pg::{OpenRel, catalog::relations, server};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -58,9 +59,10 @@ unsafe fn replace_count(table: &OpenRel, count: impl FnOnce(i32) -> i32) -> i32 
 
 /// Also runs after each invalidation, which rebuilds the rules.
 fn hide() {
-    if !are_suspended() || !server::in_transaction() || IS_HIDING.replace(true) {
+    if !are_suspended() || !server::in_transaction() || IS_HIDING.get() {
         return;
     }
+    let _hiding = Scoped::set(&IS_HIDING, true);
     let tables = HIDDEN.with_borrow(|hidden| Vec::from_iter(hidden.keys().copied().map(Oid::from)));
     for table in &Vec::from_iter(tables.into_iter().filter_map(OpenRel::again)) {
         // SAFETY: zero exceeds no count.
@@ -68,7 +70,6 @@ fn hide() {
             HIDDEN.with_borrow_mut(|hidden| hidden.insert(table.rel().oid().to_u32(), count));
         }
     }
-    IS_HIDING.set(false);
 }
 
 pub(super) fn are_suspended() -> bool {
@@ -84,7 +85,7 @@ pub fn resume() {
 
 #[pgrx::pg_guard]
 extern "C-unwind" fn reveal() {
-    IS_HIDING.set(true);
+    let _hiding = Scoped::set(&IS_HIDING, true);
     for (table, count) in HIDDEN.with_borrow(Clone::clone) {
         // SAFETY: an entry whose count is zero is still the one that had `count` rules. During an abort, invalidation only marks it.
         unsafe {
@@ -96,5 +97,4 @@ extern "C-unwind" fn reveal() {
     }
     HIDDEN.take();
     ARE_SUSPENDED.store(false, Relaxed);
-    IS_HIDING.set(false);
 }
