@@ -10,12 +10,11 @@ use crate::pg::error::OrochiError;
 use crate::pg::logical;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::server::owner_code;
-use crate::pg::transaction::ids;
+use crate::pg::session_state::PerTransaction;
 use crate::pg::transaction::snapshot::LatestMvcc;
 use crate::pg::types::array::FlatArray;
 use crate::pg::{LockMode, OpenRel, Rel, server, spi};
 use pgrx::datum::DatumWithOid;
-use std::cell::Cell;
 use std::collections::HashMap;
 use std::ffi::CString;
 
@@ -87,15 +86,13 @@ fn remove(table: Rel, rows: DatumWithOid, copies: Vec<i64>) -> Result<(), Orochi
 /// Cached for the transaction of a move, because planning the query for each new shard would prolong the cutover.
 fn index_conditions(table: Oid) -> Option<String> {
     thread_local! {
-        static CACHE: Cell<(u64, HashMap<Oid, Option<String>>)> = Cell::default();
+        static CACHE: PerTransaction<HashMap<Oid, Option<String>>> = PerTransaction::default();
     }
-    let ((cached_in, mut cache), xid) = (CACHE.take(), ids::top_full_xid());
-    if cached_in != xid {
-        cache.clear();
+    if let Some(conditions) = PerTransaction::with(&CACHE, |cache| cache.get(&table).cloned()) {
+        return conditions;
     }
-    let find = || catalog::query::<(String,)>(INDEX_CONDITIONS, &[table.into()]).pop().map(|(found,)| found);
-    let conditions = cache.entry(table).or_insert_with(find).clone();
-    CACHE.set((xid, cache));
+    let conditions = catalog::query::<(String,)>(INDEX_CONDITIONS, &[table.into()]).pop().map(|(found,)| found);
+    PerTransaction::with(&CACHE, |cache| cache.insert(table, conditions.clone()));
     conditions
 }
 

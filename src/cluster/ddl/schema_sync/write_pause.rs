@@ -14,12 +14,12 @@ use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{NodeTag, Oid};
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{backend, core_settings};
+use crate::pg::session_state::PerTransaction;
 use crate::pg::storage::locks::{Lock, lock_relation};
 use crate::pg::transaction::subtransaction;
 use crate::pg::{LockMode, server, spi};
 use const_format::formatcp;
 use pgrx::{PgMemoryContexts, PgSqlErrorCode};
-use std::cell::RefCell;
 use std::ffi::CString;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
@@ -36,17 +36,11 @@ pub static AREA: Area<AtomicI64> = Area::new(c"orochi write pause");
 
 thread_local! {
     /// The other nodes whose gates this transaction holds.
-    static HELD: RefCell<Vec<NodeId>> = const { RefCell::new(Vec::new()) };
+    static HELD: PerTransaction<Vec<NodeId>> = PerTransaction::default();
 }
 
 /// Sessions that hold gates. They outlast the second phase of the commit, unlike the transaction's own connections.
 struct Gates(Vec<(NodeId, Remote)>);
-
-impl Drop for Gates {
-    fn drop(&mut self) {
-        HELD.with_borrow_mut(|held| held.retain(|node| self.0.iter().all(|(own, _)| own != node)));
-    }
-}
 
 fn delay_transactions_until(end: i64) {
     AREA.get().inspect(|until| until.store(end, Ordering::Relaxed));
@@ -60,7 +54,7 @@ fn not_paused(detail: String) -> OrochiError {
 
 /// Takes the gates of all nodes and locks `relations` against writes, until the end of the transaction.
 pub fn begin(map: &ClusterMap, mut relations: Vec<Oid>) -> Result<(), OrochiError> {
-    let open = map.others().filter(|node| !HELD.with_borrow(|held| held.contains(&node.id)));
+    let open = map.others().filter(|node| !PerTransaction::with(&HELD, |held| held.contains(&node.id)));
     let gates = Gates(open.map(|node| Ok((node.id, connect_to_node(node)?))).collect::<Result<_, OrochiError>>()?);
     let budget = MAX_ATTEMPT.min(core_settings::deadlock_timeout() * 3 / 4);
     let deadline = Instant::now() + TIMEOUT;
@@ -84,9 +78,11 @@ pub fn begin(map: &ClusterMap, mut relations: Vec<Oid>) -> Result<(), OrochiErro
         relations.get_mut(..=locked).into_iter().for_each(|tried| tried.rotate_right(1));
         server::process::wait(budget / 2);
     }
-    HELD.with_borrow_mut(|held| held.extend(gates.0.iter().map(|(node, _)| *node)));
     let recovered = wait_for_recovery(&gates, deadline);
+    // An error releases the gates until the transaction owns them, so they are recorded last.
+    let nodes = Vec::from_iter(gates.0.iter().map(|(node, _)| *node));
     PgMemoryContexts::TopTransactionContext.leak_and_drop_on_delete(gates);
+    PerTransaction::with(&HELD, |held| held.extend(nodes));
     recovered
 }
 

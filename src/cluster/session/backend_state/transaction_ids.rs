@@ -18,11 +18,12 @@ use crate::pg::compat::locks::holds_row_exclusive;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, backend};
+use crate::pg::session_state::PerTransaction;
 use crate::pg::transaction::callbacks::Event;
 use crate::pg::transaction::ids::{self, Xid};
 use crate::pg::transaction::snapshot::Snap;
 use pgrx::{PgSqlErrorCode, pg_guard};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::rc::{Rc, Weak};
@@ -40,9 +41,9 @@ struct Transaction {
 }
 
 thread_local! {
-    /// Spares other sessions the access to [`TRANSACTION`].
+    /// This session has ever answered a call. Spares other sessions the access to [`TRANSACTION`].
     static IS_USED: Cell<bool> = const { Cell::new(false) };
-    static TRANSACTION: RefCell<Transaction> = RefCell::default();
+    static TRANSACTION: PerTransaction<Transaction> = PerTransaction::default();
     /// The node of the session's last ID, whose status it may ask for after the transaction.
     static LAST: Cell<Option<NodeId>> = const { Cell::new(None) };
 }
@@ -51,7 +52,7 @@ thread_local! {
 pub fn before_event(event: Event) {
     #[pg_guard]
     extern "C-unwind" fn check_written_tables() {
-        if TRANSACTION.with_borrow(|it| it.unattached.is_some())
+        if PerTransaction::with(&TRANSACTION, |it| it.unattached.is_some())
             && let Some(map) = session::cluster_for_identifiers()
         {
             let tables = id_tables::get();
@@ -61,14 +62,14 @@ pub fn before_event(event: Event) {
     }
     if event.is_before_end() && IS_USED.get() {
         check_written_tables();
-    } else if event.is_end() && IS_USED.take() {
-        TRANSACTION.take();
     }
 }
 
 fn check_one_id(map: &ClusterMap, table: Oid) -> Result<(), OrochiError> {
     let own = id_tables::node(map, table);
-    let Some(other) = TRANSACTION.with_borrow(|it| it.unattached).filter(|node| *node != own) else { return Ok(()) };
+    let Some(other) = PerTransaction::with(&TRANSACTION, |it| it.unattached).filter(|node| *node != own) else {
+        return Ok(());
+    };
     Err(OrochiError::OperationFailed {
         what: format!("cannot use table {} with a transaction ID of node {other}", relations::sql_name(table)),
         sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
@@ -117,7 +118,7 @@ fn node_of_session(map: &ClusterMap, kind: Kind) -> Option<NodeId> {
     let earlier = match kind {
         Kind::Snapshot => None,
         Kind::Status => LAST.get(),
-        _ => TRANSACTION.with_borrow(|it| it.first),
+        _ => PerTransaction::with(&TRANSACTION, |it| it.first),
     };
     earlier.or_else(|| {
         let (found, client) = (id_tables::get(), participant::nodes().map_or(map.me, |[coordinator, _]| coordinator));
@@ -201,7 +202,7 @@ fn id(map: &ClusterMap, node: NodeId, subject: Subject, assigns: bool) -> Result
     if let Subject::Table(table) = subject {
         check_one_id(map, table)?;
     }
-    let found = match TRANSACTION.with_borrow(|it| it.remote_ids.get(&node).cloned()) {
+    let found = match PerTransaction::with(&TRANSACTION, |it| it.remote_ids.get(&node).cloned()) {
         _ if node == map.me => assigns.then(|| ids::top_full_xid().to_string()),
         None if assigns => value(&transport::to(node)?.query("SELECT pg_current_xact_id()", &[])?)?,
         None => value(&transport::to(node)?.query_reading("SELECT pg_current_xact_id_if_assigned()", &[])?)?,
@@ -209,7 +210,7 @@ fn id(map: &ClusterMap, node: NodeId, subject: Subject, assigns: bool) -> Result
     };
     if let Some(id) = &found {
         LAST.set(Some(node));
-        TRANSACTION.with_borrow_mut(|transaction| {
+        PerTransaction::with(&TRANSACTION, |transaction| {
             transaction.first.get_or_insert(node);
             transaction.unattached = transaction.unattached.or((subject == Subject::Session).then_some(node));
             transaction.remote_ids.extend((node != map.me).then(|| (node, id.clone())));
@@ -228,8 +229,8 @@ fn remote_snapshot(map: &ClusterMap, node: NodeId, subject: Subject) -> Result<O
         return value(&transport::to(node)?.query_reading("SELECT pg_current_snapshot()", &[])?);
     };
     let key = Rc::downgrade(&point);
-    if let Some((.., text)) =
-        TRANSACTION.with_borrow(|it| it.remote_snapshot.clone()).filter(|it| it.0.ptr_eq(&key) && it.1 == node)
+    if let Some((.., text)) = PerTransaction::with(&TRANSACTION, |it| it.remote_snapshot.clone())
+        .filter(|it| it.0.ptr_eq(&key) && it.1 == node)
     {
         return Ok(text);
     }
@@ -243,6 +244,6 @@ fn remote_snapshot(map: &ClusterMap, node: NodeId, subject: Subject) -> Result<O
     );
     let statement = Deparsed { text: &text, check_as: CheckAs::default() };
     let text = value(&server::as_superuser(|| link.query_deparsed(statement, Some(Shape::default()), &[]))?)?;
-    TRANSACTION.with_borrow_mut(|it| it.remote_snapshot = Some((key, node, text.clone())));
+    PerTransaction::with(&TRANSACTION, |it| it.remote_snapshot = Some((key, node, text.clone())));
     Ok(text)
 }
