@@ -2,19 +2,19 @@
 //! and the apply workers of other extensions.
 
 use crate::cluster::metadata::{map, stream};
-use crate::pg::catalog::invalidation::Listener;
 use crate::pg::catalog::{RelKind, label, relations};
 use crate::pg::compat::locks;
 use crate::pg::error::OrochiError;
 use crate::pg::logical::{self, subscription};
 use crate::pg::pg_sys::Oid;
+use crate::pg::session_state::CatalogCache;
 use crate::pg::transaction::callbacks::{self, Event};
 use pgrx::{PgSqlErrorCode, pg_guard};
-use std::cell::Cell;
+use std::rc::Rc;
 
 thread_local! {
-    /// The subscribed tables that span other nodes, as of a count of invalidations.
-    static REMOTE_TABLES: Cell<Option<(u64, Vec<Oid>)>> = const { Cell::new(None) };
+    /// The subscribed tables that span other nodes. The only key is `Oid::INVALID`.
+    static REMOTE_TABLES: CatalogCache<Rc<Vec<Oid>>> = const { CatalogCache::for_relations() };
 }
 
 /// Once, in `_PG_init`, after the callback of distributed transactions, so that this one runs first.
@@ -35,8 +35,6 @@ extern "C-unwind" fn at_transaction_event(event: Event) {
 
 #[pg_guard]
 extern "C-unwind" fn check_writes() {
-    static INVALIDATIONS: Listener = Listener::new(drop);
-    let count = INVALIDATIONS.count();
     let list = || {
         let mut tables: Vec<Oid> = if logical::is_foreign_apply_worker() {
             // `parts::storage_guard` covers those with shards.
@@ -48,11 +46,10 @@ extern "C-unwind" fn check_writes() {
             subscription::tables().into_iter().map(|[_, table]| table).collect()
         };
         tables.retain(|table| stream::spans_other_nodes(*table));
-        tables
+        Rc::new(tables)
     };
-    let tables = REMOTE_TABLES.take().filter(|(then, _)| *then == count).map_or_else(list, |(_, tables)| tables);
+    let tables = CatalogCache::get(&REMOTE_TABLES, Oid::INVALID, list);
     let written = tables.iter().copied().find(|table| locks::holds_row_exclusive(*table));
-    REMOTE_TABLES.set(Some((count, tables)));
     let Some(table) = written else { return };
     OrochiError::OperationFailed {
         what: format!("cannot replicate into table {} on this node", relations::sql_name(table)),
