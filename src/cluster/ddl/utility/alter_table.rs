@@ -4,7 +4,7 @@
 //! Sequences of new serial and identity columns are shared before they fill the existing rows.
 
 use super::{alter_index, foreign_keys, identity_columns, inherited_expressions, named};
-use crate::cluster::ddl::ddl_propagation::{self, here, while_set};
+use crate::cluster::ddl::ddl_propagation::{self, here};
 use crate::cluster::ddl::unsharded;
 use crate::cluster::metadata::definition::Distribution;
 use crate::cluster::metadata::map;
@@ -17,19 +17,18 @@ use crate::pg::node::parse_tree::{Subcommand, Utility};
 use crate::pg::node::{Ref, field, parse_tree, set};
 use crate::pg::partition::ddl;
 use crate::pg::pg_sys::{AlterTableStmt, Oid};
+use crate::pg::session_state::Scoped;
 use crate::pg::{LockMode, OidExt, OpenRel, partition, server};
 use std::cell::Cell;
 
 thread_local! {
-    /// Set while an ALTER TABLE runs that every node executes.
-    static IS_ON_ALL_NODES: Cell<bool> = const { Cell::new(false) };
-    /// The table of that statement.
-    static ALTERED: Cell<Oid> = const { Cell::new(Oid::INVALID) };
+    /// The table of the innermost running ALTER TABLE that every node executes.
+    static ALTERED: Cell<Option<Oid>> = const { Cell::new(None) };
 }
 
 /// Whether every node is executing the current ALTER TABLE.
 pub fn is_on_all_nodes() -> bool {
-    IS_ON_ALL_NODES.get()
+    ALTERED.get().is_some()
 }
 
 /// The steps of a statement, in the order in which they run.
@@ -64,12 +63,10 @@ pub extern "C-unwind" fn execute(statement: UtilityPlan, origin: Origin, next: &
     let commands = Vec::from_iter(alter.copy().commands());
     let run = |commands: &[_]| {
         let own = alter.with_commands(commands.iter().copied());
-        ALTERED.set(table);
         inherited_expressions::align(own, table);
         let execute = || next.run(statement.with_node(own));
-        while_set(&IS_ON_ALL_NODES, || {
-            foreign_keys::around_type_change(own, table, || identity_columns::around_addition(own, table, execute))
-        });
+        let _altered = Scoped::set(&ALTERED, Some(table));
+        foreign_keys::around_type_change(own, table, || identity_columns::around_addition(own, table, execute));
     };
     if distribution == Distribution::Reference
         || unsharded::is(table)
@@ -155,11 +152,11 @@ pub extern "C-unwind" fn after_create_sequence(statement: UtilityPlan) {
     // Only ALTER TABLE sets the owner.
     let (sequence, is_for_column) = (named::relation(field!(create.sequence)), create.ownerId.is_valid());
     let is_propagated = !ddl_propagation::is_here() || ddl_propagation::is_for_user();
-    if IS_ON_ALL_NODES.get()
+    if let Some(table) = ALTERED.get()
         && is_for_column
         && is_propagated
         && let Some(map) = map::current().or_raise()
     {
-        Sequence::read(sequence).place_new(&map, ALTERED.get());
+        Sequence::read(sequence).place_new(&map, table);
     }
 }
