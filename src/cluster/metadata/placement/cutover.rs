@@ -78,10 +78,15 @@ pub fn forbid_local_ddl(relations: impl Iterator<Item = Oid>) -> Result<(), Oroc
     })
 }
 
-/// Records that the transaction has used a moving table, and so must keep its locks.
-pub fn mark_passed() {
+/// Must precede setting any flag that [`at_transaction_event`] resets.
+fn register_callback() {
     static REGISTERED: Once = Once::new();
     REGISTERED.call_once(|| callbacks::register(at_transaction_event));
+}
+
+/// Records that the transaction has used a moving table, and so must keep its locks.
+pub fn mark_passed() {
+    register_callback();
     HAS_PASSED.set(true);
 }
 
@@ -130,6 +135,7 @@ pub(super) fn pass_gate(mut tables: Vec<Oid>) -> Result<(), OrochiError> {
     tables.sort_by_key(|table| table.to_u32());
     tables.dedup();
     if (!participant::is_active() || participant::owns_transactions()) && gate().is_held_by_others() {
+        register_callback();
         let columns = || tables.iter().map(|table| column_types(*table, is_local(*table))).collect::<Vec<_>>();
         let before = columns();
         let wait = || {
