@@ -16,7 +16,7 @@ use std::ffi::CStr;
 pub const PROVIDER: &CStr = c"orochi_sequence";
 
 thread_local! {
-static HOMES: RefCell<BTreeMap<u32, Option<NodeId>>> = const { RefCell::new(BTreeMap::new()) };
+    static HOMES: RefCell<BTreeMap<u32, Option<NodeId>>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 static INVALIDATIONS: Listener = Listener::new(invalidate);

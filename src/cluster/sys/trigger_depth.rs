@@ -13,6 +13,7 @@ unsafe extern "C-unwind" {
 }
 
 thread_local! {
+    /// Each statement that a participant receives replaces it.
     static MINIMUM: Cell<u32> = const { Cell::new(0) };
 }
 

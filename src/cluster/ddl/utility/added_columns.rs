@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 pub type Values = BTreeMap<String, Option<String>>;
 
 thread_local! {
-    /// The values that came with the propagated statement.
+    /// The values that came with the propagated statement. The next such statement replaces them.
     static RECEIVED: RefCell<Values> = RefCell::default();
 }
 

@@ -15,7 +15,7 @@ use std::ptr;
 thread_local! {
     /// The instrumentation options for the next query of this session.
     static NEXT_OPTIONS: Cell<i32> = const { Cell::new(0) };
-    /// The instrumented query.
+    /// The instrumented query. It dangles after an error, so it is only compared.
     static INSTRUMENTED_QUERY: Cell<*mut QueryDesc> = const { Cell::new(ptr::null_mut()) };
     static LAST_PLAN: RefCell<String> = const { RefCell::new(String::new()) };
 }

@@ -32,6 +32,7 @@ const MAX_BUFFERED_ROWS: f64 = 100_000.0;
 type HiddenScheme = (Planner, PlannerRel, Option<Ref<pg_sys::PartitionSchemeData>>);
 
 thread_local! {
+    /// This session has ever planned a scan of other nodes.
     static IS_IN_USE: Cell<bool> = const { Cell::new(false) };
     /// Partition schemes that are hidden from the planner, with their relations.
     static HIDDEN: RefCell<Vec<HiddenScheme>> = const { RefCell::new(Vec::new()) };

@@ -9,6 +9,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 thread_local! {
+    /// Session-level locks held for a session of another node, which outlast transactions.
     static GRANTED: RefCell<BTreeSet<Lock>> = const { RefCell::new(BTreeSet::new()) };
 }
 

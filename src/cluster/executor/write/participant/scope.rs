@@ -49,6 +49,7 @@ thread_local! {
     static EXPECTED: RefCell<Option<(Fragment, Join)>> = const { RefCell::new(None) };
     /// Innermost last. Each has a memory context, which is deleted when it ends or its subtransaction aborts.
     static SCOPES: RefCell<Vec<Open>> = const { RefCell::new(Vec::new()) };
+    /// The fragment that has joined, until [`after_start`] or the drop of an [`Expectation`].
     static STARTING: Cell<Option<(*mut QueryDesc, Cid, bool)>> = const { Cell::new(None) };
 }
 

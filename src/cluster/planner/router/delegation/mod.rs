@@ -27,6 +27,7 @@ use pgrx::pg_guard;
 use std::cell::Cell;
 
 thread_local! {
+    /// Describes the CALL that began last, and stays set until the next one.
     static IS_TOP_LEVEL_CALL: Cell<bool> = const { Cell::new(false) };
 }
 
