@@ -31,6 +31,7 @@ struct Edit {
 }
 
 thread_local! {
+    /// Both lists outlive transactions, until the next `Request::Prepare` replaces them.
     static PREPARED: RefCell<Vec<Edit>> = const { RefCell::new(Vec::new()) };
     static WRITTEN: RefCell<Vec<Edit>> = const { RefCell::new(Vec::new()) };
 }

@@ -24,6 +24,7 @@ thread_local! {
     pub(super) static STATEMENT_LEVEL: Cell<i32> = const { Cell::new(1) };
     /// The transaction has effects in the coordinator's backend, which must therefore decide its commit.
     pub(super) static NEEDS_COORDINATOR: Cell<bool> = const { Cell::new(false) };
+    /// Lasts across a procedure's commits, until the coordinator's next statement.
     pub(super) static OWNS_TRANSACTIONS: Cell<bool> = const { Cell::new(false) };
     /// The server was a standby at the handshake.
     pub(super) static IS_ON_STANDBY: Cell<bool> = const { Cell::new(false) };

@@ -16,6 +16,7 @@ pub use crate::cluster::participant::protocol::ScopeId;
 const COUNTER_BITS: u32 = 40;
 
 thread_local! {
+    /// The scope that the received statement names. The next statement replaces it.
     static REQUESTED: Cell<Option<ScopeId>> = const { Cell::new(None) };
     static LAST: Cell<i64> = const { Cell::new(0) };
     static SCOPES: RefCell<Vec<(ScopeId, CommandId)>> = const { RefCell::new(Vec::new()) };

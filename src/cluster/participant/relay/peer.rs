@@ -24,6 +24,7 @@ const QUERY_CANCELED: &str = "57014";
 const READ_ONLY_TRANSACTION: &str = "25006";
 
 thread_local! {
+    /// Reset when the coordinator's next top-level statement begins.
     static WITH_COORDINATOR: RefCell<Conversation> = RefCell::default();
 }
 
