@@ -7,6 +7,7 @@ mod access;
 mod executor;
 mod log;
 mod paths;
+mod planner_state;
 mod planning;
 mod query_counters;
 mod session;
@@ -52,6 +53,7 @@ macro_rules! install {
 
 /// Installs the hooks. Once, in `_PG_init`.
 pub fn init() {
+    planner_state::init();
     // SAFETY: called while the library is loaded, before any query of this process runs.
     unsafe {
         let previous = PREVIOUS.get_or_init(|| Previous {

@@ -128,3 +128,16 @@ def test_cluster_and_privileges(cluster, server, database, shards):
             expected = attempt(db.plain, *script)
             assert expected.sqlstate == errorcodes.INSUFFICIENT_PRIVILEGE
             assert all(attempt(session, *script) == expected for session in sessions)
+
+
+def test_error_in_nested_planning_leaves_a_cursor_scrollable(server, database):
+    """The planner evaluates the function, whose own query fails while it is planned."""
+    with closing(server.connect(database)) as session:
+        ok(session, rows("date"))
+        convert(session, "date")
+        ok(session, """CREATE FUNCTION zero() RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$
+            BEGIN PERFORM 1 / 0 FROM t; RETURN 1; EXCEPTION WHEN division_by_zero THEN RETURN 0; END $$""")
+        query = "SELECT at FROM t WHERE v > {} ORDER BY at LIMIT 100"
+        assert "OrderedChunkScan" in str(ok(session, f"EXPLAIN {query.format('zero()')}"))
+        explain = f"EXPLAIN (COSTS OFF) DECLARE c SCROLL CURSOR FOR {query}"
+        assert ok(session, explain.format("zero()")) == ok(session, explain.format(0))

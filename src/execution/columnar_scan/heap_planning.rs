@@ -43,6 +43,10 @@ thread_local! {
     static STATEMENT: Cell<Statement> = const { Cell::new(Statement { is_analytical: false, is_cursor: false }) };
 }
 
+pub fn statement() -> Statement {
+    STATEMENT.get()
+}
+
 /// Call before a statement is planned. Pass the result to [`end_statement`] afterwards.
 #[inline]
 pub fn begin_statement(is_cursor: bool) -> Statement {

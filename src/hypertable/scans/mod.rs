@@ -28,6 +28,10 @@ thread_local! {
     static ALLOWED: Cell<Allowed> = const { Cell::new(Allowed::Nothing) };
 }
 
+pub fn allowed() -> Allowed {
+    ALLOWED.get()
+}
+
 /// Returns the previous value. Raises nothing.
 pub fn allow(scans: Allowed) -> Allowed {
     ALLOWED.replace(scans)

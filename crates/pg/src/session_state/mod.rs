@@ -8,8 +8,10 @@
 //! | While a query runs | An entry that the query's memory context removes (`Context::own`) | The abort deletes the context |
 //! | Until the transaction ends | [`PerTransaction`] | Later transactions do not see it |
 //! | Until the catalogs change | [`CatalogCache`] | The abort invalidates what the transaction had changed |
+//! | Until the session ends | A plain cell | It stays, so it must be valid wherever an error can be raised |
 //!
-//! State that a rollback to a savepoint must undo, or whose end has effects, needs [callbacks](crate::transaction::callbacks).
+//! State that a rollback to a savepoint must undo, whose end has effects, or that an unguarded frame sets, needs
+//! [callbacks](crate::transaction::callbacks).
 
 mod catalog_cache;
 mod per_transaction;
