@@ -147,7 +147,7 @@ pub unsafe extern "C-unwind" fn process_utility(
                 fence::check_copy();
             }
             guards::check_copy(node.raw(), context == ProcessUtilityContext::PROCESS_UTILITY_TOPLEVEL);
-            serializable::set_uses_local_rows(true);
+            serializable::note_local_rows();
         }
         if node.tag() == NodeTag::T_VariableSetStmt && !map::is_absent() {
             reserve::hold();

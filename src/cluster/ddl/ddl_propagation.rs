@@ -15,7 +15,6 @@ use pgrx::spi::quote_literal;
 use std::cell::Cell;
 use std::ffi::{CStr, CString};
 use std::rc::Rc;
-use std::thread::LocalKey;
 
 thread_local! {
     /// This session is executing a propagated statement, which it must not propagate again.
@@ -36,12 +35,7 @@ pub fn is_for_user() -> bool {
 
 /// Executes statements that are for this node alone.
 pub fn here<R>(body: impl FnOnce() -> R) -> R {
-    while_set(&HERE, body)
-}
-
-/// Runs `body` with a flag set, and restores the flag afterwards, also on an error.
-pub fn while_set<R>(flag: &'static LocalKey<Cell<bool>>, body: impl FnOnce() -> R) -> R {
-    let _scope = Scoped::set(flag, true);
+    let _here = Scoped::set(&HERE, true);
     body()
 }
 
@@ -177,6 +171,7 @@ fn run_statement(statement: &str, search_path: &str, added_values: JsonbArgument
     );
     server::with_setting(c"check_function_bodies", Some(c"off"), || {
         let run = || adapt::sparing_own_tables(statement, || spi::run(statement));
-        while_set(&FOR_USER, || locally(search_path, run));
+        let _for_user = Scoped::set(&FOR_USER, true);
+        locally(search_path, run);
     });
 }

@@ -29,7 +29,7 @@ mod value;
 use super::sequences;
 use crate::partitioning::obstacles::ConversionTarget;
 
-pub use ddl_propagation::{AllNodes, here, is_here, while_set};
+pub use ddl_propagation::{AllNodes, here, is_here};
 pub use schema_sync::write_pause;
 
 /// Registers the health check, and what happens to tables when servers come and go. Once, in `_PG_init`.

@@ -4,7 +4,6 @@
 //! two snapshots is the difference between their contents, so order does not matter and tables need no key.
 
 use super::{catalog, settings};
-use crate::cluster::ddl::while_set;
 use crate::cluster::metadata::definition::Distribution;
 use crate::cluster::metadata::map;
 use crate::cluster::metadata::placement::cutover::{internal_table, mark_passed};
@@ -16,6 +15,7 @@ use crate::pg::executor::Slot;
 use crate::pg::fmgr::function;
 use crate::pg::partition::{self, ddl};
 use crate::pg::pg_sys::{self, Datum, Oid};
+use crate::pg::session_state::Scoped;
 use crate::pg::statement::trigger_call::{TriggerCall, TriggerEvent};
 use crate::pg::storage::locks::Lock;
 use crate::pg::transaction::ids;
@@ -162,7 +162,9 @@ pub(super) fn read(
     // The log has no useful statistics.
     let cursor = server::with_setting(c"enable_seqscan", Some(c"off"), || spi::Cursor::open(NET_CHANGES, &arguments));
     loop {
-        let changes = while_set(&IS_READING, || cursor.fetch(FETCH_ROWS, |row| (row.value(1), row.value(2))));
+        let reading = Scoped::set(&IS_READING, true);
+        let changes = cursor.fetch(FETCH_ROWS, |row| (row.value(1), row.value(2)));
+        drop(reading);
         if changes.is_empty() {
             return Ok(());
         }

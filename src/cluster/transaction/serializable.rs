@@ -72,8 +72,8 @@ pub fn is_active() -> bool {
 }
 
 /// Raises nothing.
-pub fn set_uses_local_rows(uses: bool) {
-    PerTransaction::set(&USES_LOCAL_ROWS, uses);
+pub fn note_local_rows() {
+    PerTransaction::set(&USES_LOCAL_ROWS, true);
 }
 
 pub fn uses_local_rows() -> bool {
@@ -93,7 +93,7 @@ pub unsafe extern "C-unwind" fn note_plan(plan: *const pg_sys::PlannedStmt) {
             && is_user_defined(entry.relid)
             && !unsharded::is_remote(entry.relid)
     }) {
-        set_uses_local_rows(true);
+        note_local_rows();
     }
 }
 

@@ -33,7 +33,7 @@ pub fn copy(changes: &Changes, rows: Range<usize>) {
         fence::check().or_raise();
     }
     if !map::is_absent() {
-        serializable::set_uses_local_rows(true);
+        serializable::note_local_rows();
     }
     let router = hypertable::copy::router;
     let delegate = |statement: &Statement| {
