@@ -166,7 +166,7 @@ def test_cached_plans_follow_changes(cluster, routed, tenants):
 
 
 def test_key_in_a_branch_that_is_not_taken(routed, plain):
-    query = "SELECT CASE WHEN $1 < 0 THEN (SELECT max(n) FROM notes WHERE tenant = 1 / ($1 - $1 + my_tenant() * 0)) END"
+    query = "SELECT CASE WHEN $1 < 0 THEN (SELECT max(n) FROM notes WHERE tenant = 1 / ($1 - $1)) END"
     setup = f"SET plan_cache_mode = force_generic_plan; PREPARE q (int) AS {query}"
     assert effect(routed, "EXECUTE q (1)", 1, setup) == effect(plain, "EXECUTE q (1)", 1, setup)
 

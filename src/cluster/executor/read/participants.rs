@@ -4,11 +4,11 @@ use super::scan::SCAN_METHODS;
 use crate::cluster::executor::remote_query::RemoteQuery;
 use crate::cluster::metadata::map::{self, ClusterMap};
 use crate::cluster::metadata::shard_pruning::Shards;
-use crate::cluster::planner::function_effects::user_functions;
+use crate::cluster::planner::shippable::speculation;
 use crate::cluster::transaction::snapshot::{Reads, is_known_at_start};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::substatement::with_value;
-use crate::pg::node::{NodeRef, PlanView, Ref, field};
+use crate::pg::node::{PlanView, Ref, field};
 use crate::pg::pg_sys::{NodeTag, QueryDesc};
 
 /// # Safety
@@ -48,17 +48,12 @@ pub unsafe fn reads(query: *mut QueryDesc) -> Result<Reads, OrochiError> {
 }
 
 fn add_scan(reads: &mut Reads, remote: &RemoteQuery, query: Ref<QueryDesc>, map: &ClusterMap) {
-    // A subquery may never run, and so must raise no error.
-    let has_subqueries = field!(query.plannedstmt).is_some_and(|statement| !statement.subplans.is_null());
-    let may_fail = |value: NodeRef| has_subqueries && value.contains(&mut |node| user_functions(node).next().is_some());
-    let shards = remote.key_filter.filter(|filter| is_known_at_start(filter.value) && !may_fail(filter.value)).map_or(
-        Shards::All,
-        |filter| {
-            // SAFETY: the filter needs only the statement's parameters, and its value is used before its memory is freed.
-            unsafe { with_value(filter.value, query, |value| remote.shards(value, map)) }
-        },
-    );
-    let mut nodes = shards.nodes(map, &remote.group);
+    let shards = remote.key_filter.filter(|filter| is_known_at_start(filter.value)).and_then(|filter| {
+        // SAFETY: the filter needs only the statement's parameters, and its value is used before its memory is freed.
+        let evaluate = || unsafe { with_value(filter.value, query, |value| remote.shards(value, map)) };
+        speculation::attempt(filter.value, evaluate)
+    });
+    let mut nodes = shards.unwrap_or(Shards::All).nodes(map, &remote.group);
     reads.here |= nodes.remove(&map.me);
     if !nodes.is_empty() {
         // An input may call functions that write before the query is sent.

@@ -8,7 +8,7 @@ use crate::cluster::metadata::shard_pruning::KeyFilter;
 use crate::cluster::planner::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::pg::compat;
 use crate::pg::memory::stack;
-use crate::pg::node::{Command, EntryKind, NodeRef, Ref, SubLinkKind, View, child, children, field, items, nodes};
+use crate::pg::node::{Command, EntryKind, NodeRef, Ref, SubLinkKind, child, children, field, items, nodes};
 use crate::pg::pg_sys::{ArrayExpr, Query, ScalarArrayOpExpr};
 
 /// A statement with more different values is unlikely to be for one node.
@@ -24,10 +24,7 @@ impl Analysis {
         let mut ctes = items!(statement.cteList, CommonTableExpr).filter_map(|cte| child!(cte.ctequery)?.as_query());
         let is_proven = ctes.all(|cte| cte.is_select() || self.write(cte, &top).is_some())
             && self.subquery(statement, &Facts::default(), &[], false).is_some();
-        let values = self.assumed.take().filter(|values| is_proven && (1..=MAX_VALUES).contains(&values.len()))?;
-        // Values are evaluated before the statement, even if they stand in a branch that is never taken.
-        let is_risky = |filter: &KeyFilter| HOISTING.may_fail(filter.value) && is_in_branch(statement, filter.value);
-        (!values.iter().any(is_risky)).then_some(values)
+        self.assumed.take().filter(|values| is_proven && (1..=MAX_VALUES).contains(&values.len()))
     }
 
     pub(super) fn is_routing(&self) -> bool {
@@ -211,14 +208,4 @@ fn without_trivial_subqueries(node: NodeRef) -> NodeRef {
             && !(query.is_grouped() || query.has_limit() || query.hasTargetSRFs)
     };
     link.query().filter(is_trivial).and_then(|query| output(query, 1)).unwrap_or(node)
-}
-
-/// Whether a value is in a subquery below CASE or COALESCE.
-fn is_in_branch(statement: Ref<Query>, value: NodeRef) -> bool {
-    let mut is_value = |part: NodeRef| part.tag() == value.tag() && without_trivial_subqueries(part).equals(value);
-    statement.node().contains(&mut |node| {
-        matches!(node.view(), View::CaseExpr(_) | View::CoalesceExpr(_))
-            && node.has_sublinks()
-            && node.any_child(&mut |branch| branch.contains(&mut is_value))
-    })
 }

@@ -15,6 +15,7 @@ use super::deparse::expression::column_name;
 use super::deparse::template;
 use super::router;
 use super::shippable::hoisting::{Hoisting, in_whole_query};
+use super::shippable::speculation;
 use super::shippable::{self, Shippability};
 use crate::cluster::executor::newest_chunks::{self, NewestChunks};
 use crate::cluster::executor::remote_query::RemoteQuery;
@@ -171,8 +172,10 @@ impl Pushdown<'_> {
         let routed = self.key.filter(|_| is_top);
         if let Some(value) = key.constant_value().or(routed).or_else(|| self.only_value(&analysis.key_values(query)?)) {
             let key_filter = KeyFilter { value, is_array: false };
+            // If it fails, PostgreSQL's planner decides whether the query reaches it.
+            let folded = speculation::attempt(value, || self.folding.fold(value))?;
             let is_local = || {
-                let constant = KeyFilter { value: self.folding.fold(value), ..key_filter };
+                let constant = KeyFilter { value: folded, ..key_filter };
                 let shards = key.constant_shards(constant, shard_count(self.map, &base.group));
                 shards.nodes(self.map, &base.group).iter().all(|node| *node == self.map.me)
             };

@@ -14,6 +14,7 @@ use crate::cluster::metadata::shard_pruning::{DistributionKey, KeyFilter, Shards
 use crate::cluster::metadata::{map, part};
 use crate::cluster::planner::deparse::template;
 use crate::cluster::planner::shippable;
+use crate::cluster::planner::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::cluster::transaction::snapshot;
 use crate::pg::catalog::{self, BuiltinType, Catalog, unsharded};
 use crate::pg::error::{OrRaise, OrochiError};
@@ -95,7 +96,13 @@ pub fn set_paths(root: Planner, rel: PlannerRel) {
         .filter_map(|local| table.lookup_path(local, local_shards, scale));
     rel.set_paths(scans.into_iter().chain(lookups), []);
     rel.forbid_parallelism();
-    hide_partitioning(root, rel);
+    hide_partitioning(root, rel, key_filter.is_some_and(|filter| may_fail_early(root, filter.value)));
+}
+
+/// PostgreSQL prunes partitions when the executor starts, even for a scan that will not run. An unpartitioned table raises no error then.
+fn may_fail_early(root: Planner, key_value: NodeRef) -> bool {
+    let may_be_skipped = root.hasPseudoConstantQuals || !root.parent_root.is_null();
+    may_be_skipped && Hoisting(&in_whole_query).may_fail(key_value)
 }
 
 /// Whether a relation is a range or list partition below a table of the query, whose scan includes the other nodes already.
@@ -406,8 +413,9 @@ fn is_excluded(root: Planner, rel: PlannerRel) -> bool {
 // PRIVATE: [planner] Hides a table's `part_scheme` until all paths exist, to prevent partitionwise joins and
 // aggregation.
 // Check: `IS_PARTITIONED_REL`, `make_partition_pruneinfo`.
-/// PostgreSQL would join and aggregate partition by partition, and would miss those on other nodes.
-fn hide_partitioning(root: Planner, rel: PlannerRel) {
+/// PostgreSQL would join and aggregate partition by partition, and would miss those on other nodes. With `is_final`, it does not prune
+/// them at run time either.
+fn hide_partitioning(root: Planner, rel: PlannerRel, is_final: bool) {
     /// Removes the entry when the planner's memory is freed after an error.
     struct Registered(PlannerRel);
     impl Drop for Registered {
@@ -415,8 +423,10 @@ fn hide_partitioning(root: Planner, rel: PlannerRel) {
             HIDDEN.with_borrow_mut(|hidden| hidden.retain(|(_, rel, _)| *rel != self.0));
         }
     }
-    ContextOwned::bind(Registered(rel));
-    HIDDEN.with_borrow_mut(|hidden| hidden.push((root, rel, field!(rel.part_scheme))));
+    if !is_final {
+        ContextOwned::bind(Registered(rel));
+        HIDDEN.with_borrow_mut(|hidden| hidden.push((root, rel, field!(rel.part_scheme))));
+    }
     set!(rel, consider_partitionwise_join = false, part_scheme = Nil);
 }
 

@@ -7,6 +7,7 @@ use super::Routing;
 use super::plan_cache::PlanCache;
 use super::route::{Contents, Destination, Route, Span};
 use crate::cluster::metadata::shard_pruning::KeyFilter;
+use crate::cluster::planner::shippable::speculation;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::substatement::with_value;
 use crate::pg::memory::{Context, ScratchContext};
@@ -134,7 +135,9 @@ impl Statement {
                 return None;
             }
             // SAFETY: the value is planned and needs only the statement's parameters. It is hashed before its memory is freed.
-            unsafe { with_value(filter.value, query, |value| Some(key.shards(filter, Some(value?), count))) }
+            let evaluate =
+                || unsafe { with_value(filter.value, query, |value| Some(key.shards(filter, Some(value?), count))) };
+            speculation::attempt(filter.value, evaluate).flatten()
         })
     }
 }

@@ -16,6 +16,7 @@ mod route;
 pub use route::has_plain_shards;
 
 use crate::cluster::metadata::shard_pruning::KeyFilter;
+use crate::cluster::planner::shippable::{hoisting, speculation};
 use crate::cluster::sys::privileges;
 use crate::cluster::transport::budget;
 use crate::pg::error::OrRaise;
@@ -74,18 +75,31 @@ pub unsafe extern "C-unwind" fn choose(
         // For other commands, a null key does not mean that there are no rows.
         let is_filter = matches!(query.command(), Command::Update | Command::Delete)
             && route.values.len() == 1
-            && !query.hasModifyingCTE;
+            && !query.hasModifyingCTE
+            && !hoisting::is_guarded_risk(query, route.values[0].value);
         return route.routing(if is_filter { Destination::Remote } else { Destination::Unknown });
     }
-    let fold = |value: NodeRef| value.as_const().or_else(|| Planner::for_folding(parameters).fold(value).as_const());
+    let Some(folded) = route.values.iter().map(|filter| fold(filter.value, parameters)).collect::<Option<Vec<_>>>()
+    else {
+        return Routing::Distributed;
+    };
+    let mut folded = folded.into_iter();
     let mut is_known = true;
     let destination = route.destination(|filter, key, count| {
-        let constant = fold(filter.value).map(Ref::node);
-        is_known = constant.is_some();
-        let value = constant.filter(|constant| constant.datum().is_some())?;
+        let value = folded.next()?;
+        is_known = value.as_const().is_some();
+        value.datum()?;
         Some(key.constant_shards(KeyFilter { value, ..filter }, count))
     });
     if is_known { route.routing(destination) } else { Routing::Deferred(deferred::placeholder(query, &route, options)) }
+}
+
+/// `None` if that raises an error.
+fn fold(value: NodeRef, parameters: Option<Ref<pg_sys::ParamListInfoData>>) -> Option<NodeRef> {
+    if value.as_const().is_some() {
+        return Some(value);
+    }
+    speculation::attempt(value, || Planner::for_folding(parameters).fold(value))
 }
 
 /// Restricts a statement whose routing [is local](Routing::is_local). Its plan and the result must be passed to [`finish`].

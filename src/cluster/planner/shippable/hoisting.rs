@@ -6,8 +6,8 @@
 use super::{Shippability, functions, is_structure, of_node, types};
 use crate::cluster::planner::deparse::operators;
 use crate::pg::catalog::{self, Function, Volatility};
-use crate::pg::node::{NodeRef, View, child, children, items};
-use crate::pg::pg_sys::{CaseExpr, CoalesceExpr, ParamKind};
+use crate::pg::node::{NodeRef, Ref, View, child, children, items};
+use crate::pg::pg_sys::{CaseExpr, CoalesceExpr, ParamKind, Query};
 
 /// Where the value of a Var or Param comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -123,12 +123,35 @@ impl Hoisting<'_> {
         if class == Shippability::CoordinatorOnly || is_missing || !is_accepted(node) {
             return Shippability::CoordinatorOnly;
         }
+        let is_conditional = is_conditional || self.has_one_time_filter(node);
         let (always, sometimes) = self.branches(node);
         let children = always.into_iter().map(|child| (child, is_conditional));
         for (child, is_conditional) in children.chain(sometimes.into_iter().map(|child| (child, true))) {
             class = class.max(self.classify_branch(child, is_conditional, is_accepted));
         }
         class
+    }
+
+    /// Whether a query level, join or conjunction has a condition without columns. The planner checks that first, and evaluates
+    /// nothing else if it is false.
+    pub fn has_one_time_filter(self, node: NodeRef) -> bool {
+        let conditions = match node.view() {
+            View::Query(level) => [level.where_clause(), child!(level.havingQual)],
+            View::JoinExpr(join) => [child!(join.quals), None],
+            View::BoolExpr(_) if node.conjuncts().len() > 1 => [Some(node), None],
+            _ => return false,
+        };
+        let is_filter = |condition: NodeRef| match self.is_invariant(condition) {
+            true => !self.is_always_true(condition),
+            false => condition.has_sublinks() && condition.is_row_independent(),
+        };
+        conditions.into_iter().flatten().flat_map(NodeRef::conjuncts).any(is_filter)
+    }
+
+    /// Query builders begin with `WHERE 1 = 1`.
+    fn is_always_true(self, condition: NodeRef) -> bool {
+        let has_leaves = condition.contains(&mut |part| matches!(part.view(), View::Var(_) | View::Param(_)));
+        !has_leaves && !self.may_fail(condition) && condition.copy().planned().constant_value::<bool>() == Some(true)
     }
 
     /// The children that are evaluated whenever the node is, and those that depend on a condition.
@@ -179,6 +202,14 @@ impl Hoisting<'_> {
             false => node.map_children(&mut |child| self.replace(child, values)),
         }
     }
+}
+
+/// Whether a value may fail, and a statement has a condition that may keep one server from evaluating it.
+pub fn is_guarded_risk(statement: Ref<Query>, value: NodeRef) -> bool {
+    let hoisting = Hoisting(&in_whole_query);
+    value.as_const().is_none()
+        && hoisting.may_fail(value)
+        && statement.node().contains(&mut |node| hoisting.has_one_time_filter(node))
 }
 
 pub(super) fn is_stable_call(node: NodeRef) -> bool {

@@ -5,6 +5,7 @@
 //! - [`extensions`] lists the stable functions of extensions that are portable.
 //! - [`hoisting`] finds the expressions that the coordinator evaluates once and sends as parameters. [`settings`] finds the exceptions.
 //! - [`literals`] become parameters too, where that cannot change the plan.
+//! - [`speculation`] evaluates key values in advance, without raising their errors.
 
 mod extensions;
 mod functions;
@@ -12,6 +13,7 @@ pub(in crate::cluster) mod hoisting;
 pub(super) mod literals;
 mod objects;
 pub mod settings;
+pub(in crate::cluster) mod speculation;
 mod types;
 
 pub use catalog::contains_oid_alias;

@@ -31,7 +31,7 @@ enum Context {
     Always,
     /// For the rows that are modified, which may be none.
     PerRow,
-    /// In a branch of CASE, COALESCE, OR, ON CONFLICT or MERGE.
+    /// In a branch of CASE, COALESCE, OR, ON CONFLICT or MERGE, or behind a condition without columns.
     Conditional,
     /// Within an expression that has failed.
     Failed,
@@ -45,6 +45,10 @@ impl Folder<'_> {
         use NodeTag::*;
         let node = as_array_comparison(node).filter(|_| context != Context::Failed).unwrap_or(node);
         let mut inner = match node.tag() {
+            T_Query if has_one_time_filter(node) => {
+                return self.fold_query(tree::as_query(node), context.max(Context::Conditional)).node();
+            }
+            T_BoolExpr | T_JoinExpr if has_one_time_filter(node) => Context::Conditional,
             T_CaseExpr | T_CoalesceExpr | T_OnConflictExpr | T_MergeAction => Context::Conditional,
             T_BoolExpr if node.conjuncts().len() == 1 => Context::Conditional,
             T_TargetEntry => Context::PerRow,
@@ -92,6 +96,10 @@ impl Folder<'_> {
         }
         folded
     }
+}
+
+fn has_one_time_filter(node: NodeRef) -> bool {
+    Hoisting(&in_whole_query).has_one_time_filter(node)
 }
 
 fn is_foldable(node: NodeRef) -> bool {

@@ -10,7 +10,7 @@ use crate::cluster::metadata::map::{ClusterMap, NodeId};
 use crate::cluster::metadata::shard_pruning::{DistributionKey, KeyFilter, Shards, shard_count};
 use crate::cluster::planner::function_effects::Settings;
 use crate::cluster::planner::shippable::hoisting::{Hoisting, in_whole_query};
-use crate::cluster::planner::shippable::settings;
+use crate::cluster::planner::shippable::{settings, speculation};
 use crate::cluster::transaction::snapshot::{self, Reads};
 use crate::pg::catalog::RelKind;
 use crate::pg::error::OrochiError;
@@ -121,12 +121,11 @@ fn nodes_of(plan: &WritePlan, query: StartingQuery, map: &ClusterMap) -> BTreeSe
         let _locked = OpenRel::table(entry.relid, LockMode::AccessShare);
         let Some(Distribution::Hash { group, .. }) = Distribution::of(entry.relid) else { return [map.me].into() };
         let hoisting = Hoisting(&in_whole_query);
-        // A subquery may never run, and a CTE or trigger may change a setting first.
+        // A CTE or trigger may change a setting first.
         let is_known = |value: NodeRef| {
             hoisting.is_invariant(value)
                 && snapshot::is_known_at_start(value)
                 && !settings::depends_on(value, &Settings::any())
-                && (level == statement || !hoisting.may_fail(value))
         };
         let shards = DistributionKey::of(entry.relid).and_then(|key| {
             let routed = plan
@@ -138,7 +137,10 @@ fn nodes_of(plan: &WritePlan, query: StartingQuery, map: &ClusterMap) -> BTreeSe
                 routed.filter(|it| is_known(it.value)).or_else(|| key.filter(index, &tree::quals(level), is_known))?;
             let count = shard_count(map, &group);
             // SAFETY: the filter needs only the statement's parameters, and its value is used before its memory is freed.
-            Some(unsafe { with_value(filter.value.copy().planned(), *query, |value| key.shards(filter, value, count)) })
+            let evaluate = || unsafe {
+                with_value(filter.value.copy().planned(), *query, |value| key.shards(filter, value, count))
+            };
+            speculation::attempt(filter.value, evaluate)
         });
         shards.unwrap_or(Shards::All).nodes(map, &group)
     };
