@@ -264,6 +264,18 @@ def test_older_snapshot(nodes, session, change):
         assert perform(old, "SELECT count(*) FROM t").error[0] == "40001"
 
 
+def test_move_never_waits_for_its_caller(nodes, session):
+    ok(session, KINDS["heap"])
+    ok(session, FILL.format(t="t"))
+    shard = int(ok(session, "SELECT orochi.get_shard_for_value('t', 'k1')")[0][0])
+    target = placement(nodes.servers[0], "t", shard) % 3 + 1
+    for source in "(SELECT FROM t LIMIT 1) s", "orochi.create_reference_table('kinds')":
+        ok(session, "CREATE TABLE IF NOT EXISTS kinds ()")
+        assert perform(session, f"SELECT orochi.move_shard('t', {shard}, {target}) FROM {source}").error[0] == "55006"
+    ok(session, f"SELECT orochi.move_shard('t', orochi.get_shard_for_value('t', 'k1'), {target})")
+    assert placement(nodes.servers[0], "t", shard) == target
+
+
 @pytest.mark.slow
 def test_cancel_timeout_and_failure(nodes, session):
     create(session, KINDS["heap"])

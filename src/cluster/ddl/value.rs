@@ -39,7 +39,7 @@ COMMENT ON FUNCTION orochi.get_shard_for_value(regclass, "any") IS 'shard number
 fn get_shard_for_value(call: Frame) -> i32 {
     let Some(table) = call.relation(0) else { OrochiError::NullArgument { argument: "table_name".into() }.raise() };
     let open = OpenRel::table(table, LockMode::AccessShare);
-    match (Distribution::of(table), HashKey::of(open.rel())) {
+    let shard = match (Distribution::of(table), HashKey::of(open.rel())) {
         (Some(Distribution::Hash { .. }), Some(key)) if key.column() == 0 => 0,
         (Some(Distribution::Hash { shards, .. }), Some(key)) => {
             key.remainder(convert(call.given(1), key.value_type()), shards).cast_signed()
@@ -48,7 +48,10 @@ fn get_shard_for_value(call: Frame) -> i32 {
             let what = format!("table {} is not hash-distributed", open.rel().sql_name());
             OrochiError::WrongObject { what }.raise()
         }
-    }
+    };
+    // The result is often an argument of `move_shard`, which would wait for this lock.
+    open.unlock(LockMode::AccessShare);
+    shard
 }
 
 /// The hash of a value of the distribution column. The shard is this number modulo the shard count.

@@ -2,23 +2,28 @@
 
 use super::rebalance::{self, Goal};
 use super::request::Request;
-use super::{now, propose};
+use super::{catalog, now, propose};
 use crate::audit;
 use crate::cluster::membership::state::moves::Change;
 use crate::cluster::metadata::definition::Distribution;
-use crate::cluster::metadata::map::moves::{Ending, Move, MoveResult};
+use crate::cluster::metadata::map::moves::{Ending, Move, MoveResult, Origin};
 use crate::cluster::metadata::map::{self, ClusterMap, NodeId};
 use crate::cluster::sequences::ddl::placement::{self, Departure};
 use crate::cluster::session::backend_state::transaction_ids;
+use crate::cluster::transaction::ddl_lock;
 use crate::cluster::transport;
 use crate::cluster::transport::rpc::Rpc;
+use crate::pg::catalog::relations;
+use crate::pg::compat::locks;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::NotNull;
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, process};
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel};
 use pgrx::prelude::*;
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::ffi::CStr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -66,12 +71,42 @@ pub fn require_no_moves(map: &ClusterMap) {
 /// Returns the number of moves.
 pub fn execute(moves: Vec<Move>, wait: bool) -> i32 {
     moves.iter().filter_map(Move::source_group).try_for_each(transaction_ids::check_move).or_raise();
+    if wait && !moves.is_empty() {
+        check_own_locks(&moves).or_raise();
+    }
     let (count, batch) = (moves.len() as i32, rebalance::enqueue(moves).or_raise());
     if wait && count > 0 {
         transport::close_idle(0);
         await_batch(batch).or_raise();
     }
     count
+}
+
+/// A move waits for all users of its tables, so it would never end while one of them waits for it. Queued moves come first.
+fn check_own_locks(moves: &[Move]) -> Result<(), OrochiError> {
+    let refuse = |detail| OrochiError::OperationFailed {
+        what: "cannot wait for a shard move that this statement blocks".into(),
+        sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_IN_USE,
+        detail,
+        hint: Some("Compute the arguments in an earlier statement, or pass wait => false."),
+    };
+    if ddl_lock::excludes_moves() {
+        return Err(refuse("The statement has changed a distributed object.".into()));
+    }
+    let map = current_map();
+    let mut groups = BTreeSet::new();
+    let mut tables = Vec::new();
+    for planned in map.moves.queue.iter().chain(moves) {
+        groups.extend(planned.source_group());
+        if let Some(Origin::Local { tables: local, .. }) = planned.origin().filter(|_| planned.source == map.me) {
+            tables.extend(local.iter().copied().map(Oid::from));
+        }
+    }
+    tables.extend(groups.into_iter().flat_map(catalog::tables));
+    match tables.into_iter().find(|table| locks::holds_any(*table)) {
+        Some(table) => Err(refuse(format!("The statement has locked table {}.", relations::sql_name(table)))),
+        None => Ok(()),
+    }
 }
 
 fn await_batch(batch: u64) -> Result<(), OrochiError> {

@@ -10,6 +10,8 @@ use crate::cluster::metadata::removal;
 use crate::cluster::transport::node_query;
 use crate::pg::error::OrochiError;
 use crate::pg::server::{self, database};
+use crate::pg::session_state::PerTransaction;
+use crate::pg::transaction::ids::SubXid;
 use crate::workers::EXTENSION;
 
 const DDL: &str = "pg_advisory_xact_lock(1869770344, 1)::text";
@@ -18,9 +20,23 @@ const NO_MOVE: &str = "pg_advisory_xact_lock_shared(1869770344, 2)::text";
 const MEMBERSHIP: &str = "pg_advisory_xact_lock(1869770344, 3)::text";
 const FIXED_MEMBERSHIP: &str = "SELECT pg_advisory_xact_lock_shared(1869770344, 3)::text";
 
+thread_local! {
+    static EXCLUDES_MOVES: PerTransaction<bool> = PerTransaction::default();
+}
+
 /// Excludes other DDL and shard moves until the transaction ends. Call it before any table is locked.
 pub fn acquire() -> Result<(), OrochiError> {
-    lock(&[NO_MOVE, DDL])
+    lock(&[NO_MOVE, DDL])?;
+    // A subtransaction may release the lock again.
+    if SubXid::current() == SubXid::TOP {
+        PerTransaction::set(&EXCLUDES_MOVES, true);
+    }
+    Ok(())
+}
+
+/// Whether no shard move can run until this transaction ends.
+pub fn excludes_moves() -> bool {
+    PerTransaction::get(&EXCLUDES_MOVES)
 }
 
 /// The same for an operation that can run during a shard move.

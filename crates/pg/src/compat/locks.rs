@@ -60,11 +60,20 @@ pub fn holder_of(xid: TransactionId) -> Option<Holder> {
 
 /// Whether this transaction holds ROW EXCLUSIVE on a relation.
 pub fn holds_row_exclusive(relation: Oid) -> bool {
+    holds(relation, pg_sys::RowExclusiveLock)
+}
+
+/// Whether this transaction has locked a relation in any mode.
+pub fn holds_any(relation: Oid) -> bool {
+    (pg_sys::AccessShareLock..=pg_sys::AccessExclusiveLock).any(|mode| holds(relation, mode))
+}
+
+fn holds(relation: Oid, mode: u32) -> bool {
     // SAFETY: the tag outlives the call.
     unsafe {
         LockHeldByMe(
             &relation_tag(relation),
-            pg_sys::RowExclusiveLock as LOCKMODE,
+            mode as LOCKMODE,
             #[cfg(not(any(feature = "pg15", feature = "pg16")))]
             false,
         )

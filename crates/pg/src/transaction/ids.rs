@@ -199,6 +199,9 @@ impl Cid {
 pub struct SubXid(pub pg_sys::SubTransactionId);
 
 impl SubXid {
+    /// The transaction itself.
+    pub const TOP: Self = Self(1);
+
     #[inline]
     pub fn current() -> Self {
         // SAFETY: reads the current transaction state, which always exists.
