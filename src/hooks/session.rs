@@ -3,7 +3,7 @@
 use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::failover::fence;
 use crate::cluster::metadata::{map, removal};
-use crate::cluster::participant::{self, guards, notify};
+use crate::cluster::participant::{self, guards, monitoring, notify};
 use crate::cluster::planner::router::{self, literal_plans};
 use crate::cluster::session::{large_objects, redirect, statements};
 use crate::cluster::sys::{analysis, privileges};
@@ -13,14 +13,14 @@ use crate::pg::commands::utility::UtilityPlan;
 use crate::pg::memory::reserve;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{
-    CmdType, DestReceiver, JumbleState, MemoryContext, NodeTag, ParamListInfo, ParseState, PlannedStmt,
+    self, CmdType, DestReceiver, JumbleState, MemoryContext, NodeTag, ParamListInfo, ParseState, PlannedStmt,
     ProcessUtilityContext, Query, QueryCompletion, QueryDesc, QueryEnvironment,
 };
 use crate::pg::server::identity::CurrentUser;
 use crate::pg::server::setting_changes;
 use crate::pg::server::timestamps;
 use crate::pg::statement;
-use std::ffi::c_char;
+use std::ffi::{CStr, c_char};
 
 pub unsafe extern "C-unwind" fn post_parse_analyze(
     state: *mut ParseState,
@@ -36,6 +36,9 @@ pub unsafe extern "C-unwind" fn post_parse_analyze(
             reserve::hold();
             reserve::require();
             return participant::receive((*query).utilityStmt.cast());
+        }
+        if participant::is_active() && !text.is_null() && text == pg_sys::debug_query_string {
+            monitoring::hide_protocol(Ref::of(query), CStr::from_ptr(text));
         }
         // The result of EXECUTE is described before the utility hook runs.
         if participant::is_active() && !(*query).utilityStmt.is_null() {

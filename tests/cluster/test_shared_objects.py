@@ -187,3 +187,13 @@ def test_cascading_drops_check_the_tables_that_they_reach(pair, session):
     assert not ok(session, "SELECT FROM pg_locks WHERE relation = 's.ours'::regclass")
     ok(session, "DROP FUNCTION s.positive CASCADE; COMMIT")
     assert on_both(pair, "SELECT count(*) FROM pg_constraint WHERE conrelid = 's.ours'::regclass") == ["0", "0"]
+
+
+def test_statement_statistics_omit_the_protocol(pair, session):
+    ok(session, "CREATE EXTENSION pg_stat_statements SCHEMA s")
+    pair.query("SELECT s.pg_stat_statements_reset()", node=2)
+    for _ in range(5):
+        ok(session, "BEGIN; UPDATE s.ours SET id = id; SELECT count(*) FROM s.ours; COMMIT")
+    statements = [query for query, in pair.query("SELECT query FROM s.pg_stat_statements", node=2)]
+    assert any(query.startswith("UPDATE") for query in statements)
+    assert not [query for query in statements if "PREPARE" in query or "snapshot" in query or query.startswith("BEGIN")]

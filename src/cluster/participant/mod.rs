@@ -5,12 +5,13 @@
 //!
 //! - [`protocol`]: the messages. [`handshake`]: cluster, node and epoch. [`guards`]: what only a coordinator may do.
 //! - [`relay`]: nested statements, which pass through the coordinator. [`callback`]: other requests to it.
-//! - [`reuse`]: serving another session.
+//! - [`reuse`]: serving another session. [`monitoring`]: what `pg_stat_statements` shows.
 
 pub(super) mod backend;
 pub(super) mod callback;
 pub mod guards;
 mod handshake;
+pub mod monitoring;
 pub(super) mod protocol;
 pub(super) mod relay;
 pub mod reuse;
