@@ -13,7 +13,7 @@ const ITEMS: &[&str] = &[
     "BTMetaPageData|BTPageOpaqueData|BTCycleId|BTREE_(MAGIC|VERSION)|BTP_.*|BT_.*|BTORDER_PROC|INDEX_ALT_TID_MASK|SK_BT_DESC",
     "ClientConnectionInfo|UserAuth",
     "CopyFromStateData|CopySource|EolType|CopyFromRoutine|ErrorSaveContext",
-    "FormData_pg_(constraint|depend|inherits|rewrite|sequence|sequence_data)",
+    "FormData_pg_(cast|constraint|depend|inherits|rewrite|sequence|sequence_data)",
     "PartitionKeyData",
     "Port|SockAddr|CAC_state|HbaLine|ProtocolVersion|PQcommMethods|MAX_STARTUP_PACKET_LENGTH",
     "TimeoutId|pg_cryptohash_type",

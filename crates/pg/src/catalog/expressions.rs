@@ -6,6 +6,7 @@ use crate::compat::pointers;
 use crate::node::{NodeRef, Ref};
 use crate::pg_sys::{self, Oid, SysCacheIdentifier};
 use crate::types::varlena;
+use std::ffi::CString;
 
 /// The list of a function's default arguments.
 pub fn default_arguments(function: Oid) -> Option<NodeRef> {
@@ -17,11 +18,11 @@ pub fn standard_body(function: Oid) -> Option<NodeRef> {
     function_tree(function, pg_sys::Anum_pg_proc_prosqlbody)
 }
 
-/// The source text of a function, with replacement characters where it is not UTF-8.
-pub fn function_source(function: Oid) -> String {
+/// The source text of a function, in the database's encoding.
+pub fn function_source(function: Oid) -> CString {
     with_row(SysCacheIdentifier::PROCOID, function, |column| {
         // SAFETY: the column is NOT NULL and of type text, and is copied while its row is pinned.
-        String::from_utf8_lossy(unsafe { varlena::bytes(column(pg_sys::Anum_pg_proc_prosrc)) }).into_owned()
+        CString::new(unsafe { varlena::bytes(column(pg_sys::Anum_pg_proc_prosrc)) }).unwrap_or_default()
     })
 }
 

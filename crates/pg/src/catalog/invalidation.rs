@@ -45,7 +45,7 @@ impl Listener {
     }
 }
 
-/// Like [`Listener::count`], for changes of any relation, function or schema, and for [`super::name_changes`].
+/// Like [`Listener::count`], for changes of any relation, function, schema, cast, operator or constraint, and for [`super::name_changes`].
 pub fn count_with_functions() -> u64 {
     static RELATIONS: Listener = Listener::new(drop);
     static REGISTERED: Once = Once::new();
@@ -55,7 +55,8 @@ pub fn count_with_functions() -> u64 {
     extern "C-unwind" fn count(_argument: pg_sys::Datum, _cache: i32, _hash: u32) {
         FUNCTIONS.set(FUNCTIONS.get() + 1);
     }
-    let caches = [pg_sys::SysCacheIdentifier::PROCOID, pg_sys::SysCacheIdentifier::NAMESPACEOID];
+    use pg_sys::SysCacheIdentifier::{CASTSOURCETARGET, CONSTROID, NAMESPACEOID, OPEROID, PROCOID};
+    let caches = [PROCOID, NAMESPACEOID, CASTSOURCETARGET, OPEROID, CONSTROID];
     // SAFETY: the callback raises nothing, and the library is never unloaded.
     let register = |cache| unsafe { pg_sys::CacheRegisterSyscacheCallback(cache as i32, Some(count), 0.into()) };
     REGISTERED.call_once(|| caches.into_iter().for_each(register));

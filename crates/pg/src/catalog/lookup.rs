@@ -48,6 +48,12 @@ pub fn functions_named(name: &CStr) -> Vec<Oid> {
     unsafe { named(Catalog::Function, pg_sys::ProcedureNameArgsNspIndexId, name) }
 }
 
+/// The types with this name in any schema.
+pub fn types_named(name: &CStr) -> Vec<Oid> {
+    // SAFETY: this index of `pg_type` starts with `typname`.
+    unsafe { named(Catalog::Type, pg_sys::TypeNameNspIndexId, name) }
+}
+
 /// # Safety
 /// The catalog's first columns must be the OID and the name, and the index must start with the name.
 unsafe fn named(catalog: Catalog, index: u32, name: &CStr) -> Vec<Oid> {

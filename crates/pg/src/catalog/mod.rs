@@ -10,6 +10,7 @@ pub mod constraints;
 pub mod equality;
 pub mod expressions;
 pub mod foreign_key;
+pub mod implicit_code;
 pub mod invalidation;
 pub mod inventory;
 mod kinds;

@@ -14,6 +14,10 @@ pub fn is_compiled(function: Oid) -> bool {
     PgProc::new(function).is_some_and(|found| [INTERNAL_LANGUAGE, C_LANGUAGE].contains(&found.prolang()))
 }
 
+pub fn is_sql(function: Oid) -> bool {
+    PgProc::new(function).is_some_and(|found| found.prolang() == SQL_LANGUAGE)
+}
+
 pub fn is_sql_or_plpgsql(function: Oid) -> bool {
     // Other languages are installed after initdb.
     !is_compiled(function)

@@ -3,9 +3,12 @@
 //! - [`supplied_columns`]: what constraint violations may show.
 //! - [`triggers`], [`trigger_call`], [`transition_tables`], [`result_relation`]: triggers.
 //! - [`query_desc`]: a starting query. [`subquery`], [`standalone`]: execution outside a plan. [`cursor`]: WHERE CURRENT OF.
+//! - [`lexer`], [`raw_syntax`]: the tokens and names in SQL text.
 
 pub mod cursor;
+pub mod lexer;
 pub mod query_desc;
+pub mod raw_syntax;
 pub mod result_relation;
 pub mod standalone;
 pub mod subquery;

@@ -7,30 +7,15 @@
 
 use super::errors::unsupported;
 use super::{target, tree};
-use crate::cluster::planner::function_effects::{Effects, Settings};
+use crate::cluster::planner::function_effects::{self, Effects, Settings};
 use crate::cluster::planner::shippable::settings;
 use crate::pg::Rel;
-use crate::pg::catalog::aggregate_support::AggregateSupport;
-use crate::pg::catalog::{self, Catalog, Function, TypeKind, Volatility, expressions};
+use crate::pg::catalog::{self, Function, TypeKind, expressions};
 use crate::pg::error::OrochiError;
 use crate::pg::memory::stack;
 use crate::pg::node::{Command, NodeRef, Ref, View, children, dml};
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::server::function_language;
 use crate::pg::statement::triggers::Trigger;
-
-/// The built-in volatile functions that run a query which they are given, or whose effect the next row can see.
-const ORDERED_BUILTINS: [u32; 7] = [
-    pg_sys::F_SET_CONFIG,
-    pg_sys::F_QUERY_TO_XML,
-    pg_sys::F_QUERY_TO_XML_AND_XMLSCHEMA,
-    pg_sys::F_CURSOR_TO_XML,
-    pg_sys::F_TS_STAT_TEXT,
-    pg_sys::F_TS_STAT_TEXT_TEXT,
-    pg_sys::F_TS_REWRITE_TSQUERY_TEXT,
-];
-/// Their C functions count as built-in: `uuid_generate_v4()`, `gen_salt()`, the row source of pipelines.
-const BUNDLED_EXTENSIONS: [&str; 4] = ["orochi", "uuid-ossp", "pgcrypto", "moddatetime"];
 
 /// Whether evaluating a tree may observe earlier changes of its statement.
 pub fn observes_changes(tree: NodeRef) -> bool {
@@ -45,27 +30,10 @@ pub fn node_observes_changes(node: NodeRef) -> bool {
         !catalog::is_builtin(call.funcid) && children!(call.args).len() < Function::get(call.funcid).arguments.len()
     });
     stack::check_depth();
-    node.functions().into_iter().any(function_observes_changes)
+    node.functions().into_iter().any(function_effects::observes_changes)
         // A function checks the domains in its result, as `json_populate_record` does.
         || (is_checked || call.is_some()) && type_observes_changes(node.result_type())
         || omits_arguments.and_then(|call| expressions::default_arguments(call.funcid)).is_some_and(observes_changes)
-}
-
-fn function_observes_changes(function: Oid) -> bool {
-    if catalog::is_builtin(function) {
-        return ORDERED_BUILTINS.contains(&function.to_u32());
-    }
-    // Every aggregate is declared immutable.
-    if Function::get(function).is_aggregate {
-        let AggregateSupport { transition, finalize, .. } = AggregateSupport::get(function);
-        return std::iter::once(transition).chain(finalize).any(function_observes_changes);
-    }
-    let is_bundled = || {
-        function_language::is_compiled(function)
-            && catalog::extension_of(Catalog::Function.object(function))
-                .is_some_and(|name| BUNDLED_EXTENSIONS.contains(&&*name))
-    };
-    Volatility::of(function) == Volatility::Volatile && !is_bundled()
 }
 
 /// For the constraints of the domains within a type.
@@ -116,7 +84,7 @@ pub fn insert_events(statement: Ref<pg_sys::Query>) -> &'static [Command] {
 /// For what runs while a row is stored: CHECK constraints, and the BEFORE ROW triggers and WHEN conditions for any of these events.
 pub fn storing_observes_changes(table: Rel, events: &[Command]) -> bool {
     let triggers = Trigger::per_row_of(table, events);
-    triggers.iter().any(|(trigger, _)| trigger.is_before() && function_observes_changes(trigger.tgfoid))
+    triggers.iter().any(|(trigger, _)| trigger.is_before() && function_effects::observes_changes(trigger.tgfoid))
         || triggers
             .iter()
             .filter_map(|(_, condition)| *condition)

@@ -1,97 +1,103 @@
-//! Finds what ties a function to the backend of its caller. Like the other effects, this errs towards too much.
+//! What ties a function to the backend or the node of its caller.
 
-use super::{Effects, source};
+use super::Settings;
 use crate::cluster::metadata::definition::Distribution;
-use crate::pg::catalog::{self, RelKind, expressions, label, lookup, names, relations};
-use crate::pg::memory::stack;
-use crate::pg::node::NodeRef;
+use crate::pg::catalog::{self, RelKind, label, lookup, relations};
 use crate::pg::pg_sys::Oid;
-use crate::pg::server::function_language;
-use std::ffi::CString;
+use std::ffi::CStr;
 
-/// DDL, and state that only the client's backend has.
-const SESSION_WORDS: &str = "create alter drop truncate grant revoke analyze refresh reindex listen unlisten prepare \
-    deallocate discard refcursor pg_temp pg_current_xact_id pg_current_xact_id_if_assigned txid_current \
-    txid_current_if_assigned pg_current_snapshot txid_current_snapshot setseed";
+/// State that only the client's backend has.
+const SESSION_NAMES: [&CStr; 8] = [
+    c"pg_temp",
+    c"pg_current_xact_id",
+    c"pg_current_xact_id_if_assigned",
+    c"pg_current_snapshot",
+    c"txid_current",
+    c"txid_current_if_assigned",
+    c"txid_current_snapshot",
+    c"setseed",
+];
+const NODE_PREFIXES: [&str; 6] = ["pg_", "orochi", "inet_", "txid_", "to_reg", "query_to_"];
+const NODE_NAMES: [&CStr; 9] = [
+    c"information_schema",
+    c"oid",
+    c"tableoid",
+    c"regclass",
+    c"regtype",
+    c"regproc",
+    c"nextval",
+    c"random",
+    c"version",
+];
+/// They decide the text in which a participant returns values, or belong to its own connection.
+const CONNECTION_SETTINGS: [&str; 7] = [
+    "datestyle",
+    "intervalstyle",
+    "extra_float_digits",
+    "bytea_output",
+    "lc_monetary",
+    "client_encoding",
+    "session_authorization",
+];
 
-/// Describes the first obstacle in a function or its callees.
-pub fn find(function: Oid) -> Option<String> {
-    let all = std::iter::once(function).chain(Effects::of(function).callees.clone());
-    all.filter(|function| !function_language::is_compiled(*function)).find_map(|function| {
-        match expressions::standard_body(function) {
-            Some(tree) => in_tree(tree, &mut Vec::new()),
-            None => in_source(&expressions::function_source(function)),
+/// Each description completes the sentence "It uses ...".
+#[derive(Default)]
+pub struct SessionUse {
+    /// The first thing that only the caller's backend has or can do.
+    pub obstacle: Option<String>,
+    /// The first reason why its outcome in another backend may differ.
+    pub doubt: Option<String>,
+    pub ends_transactions: bool,
+    /// It may use catalogs, OIDs, sequences or PostgreSQL's settings, which differ between nodes.
+    pub depends_on_node: bool,
+}
+
+impl SessionUse {
+    pub(super) fn add_obstacle(&mut self, description: String) {
+        self.obstacle.get_or_insert(description);
+    }
+
+    pub(super) fn add_doubt(&mut self, description: String) {
+        self.doubt.get_or_insert(description);
+    }
+
+    pub(super) fn check_changed_settings(&mut self, changed: &Settings) {
+        for name in &changed.0 {
+            match name {
+                None => self.add_doubt("a setting whose name is computed".into()),
+                // SET TRANSACTION and SET SESSION CHARACTERISTICS have such names too.
+                Some(name) if CONNECTION_SETTINGS.contains(&name.as_str()) || is_characteristic(name) => {
+                    self.add_doubt(format!("SET {name}"));
+                }
+                Some(_) => {}
+            }
         }
-    })
+    }
 }
 
-/// Describes a COMMIT or ROLLBACK in a function or its callees.
-pub fn transaction_control(function: Oid) -> Option<String> {
-    words(function).find(|word| ["commit", "rollback"].contains(&word.as_str())).map(|word| format!("\"{word}\""))
+fn is_characteristic(setting: &str) -> bool {
+    ["transaction", "default_transaction", "session characteristics"].iter().any(|prefix| setting.starts_with(prefix))
 }
 
-/// Whether a function has the same effect on any node, although its owner has not declared so: it runs only static SQL, and uses neither
-/// catalogs, OIDs nor sequences.
-pub fn is_independent_of_node(function: Oid) -> bool {
-    let is_readable = |function: Oid| {
-        function_language::is_sql_or_plpgsql(function) && expressions::standard_body(function).is_none()
-    };
-    let is_local = |word: String| {
-        ["pg_", "orochi", "inet_", "txid_", "to_reg", "query_to_"].iter().any(|prefix| word.starts_with(prefix))
-            || "execute information_schema oid tableoid regclass regtype regproc nextval random version"
-                .split(' ')
-                .any(|it| it == word)
-    };
-    let effects = Effects::of(function);
-    let mut callees =
-        effects.callees.iter().copied().filter(|it| catalog::Volatility::of(*it) != catalog::Volatility::Immutable);
-    is_readable(function)
-        && callees.all(is_readable)
-        && effects.read_settings.are_custom()
-        && !words(function).any(is_local)
+pub(super) fn is_session_name(name: &CStr) -> bool {
+    SESSION_NAMES.contains(&name)
 }
 
-fn words(function: Oid) -> impl Iterator<Item = String> {
-    let all = std::iter::once(function).chain(Effects::of(function).callees.clone());
-    all.filter(|it| !function_language::is_compiled(*it))
-        .flat_map(|it| source::scan(&expressions::function_source(it)).words)
+pub(super) fn is_node_name(name: &CStr) -> bool {
+    NODE_NAMES.contains(&name) || NODE_PREFIXES.iter().any(|prefix| name.to_bytes().starts_with(prefix.as_bytes()))
 }
 
-fn in_word(word: &str) -> Option<String> {
-    SESSION_WORDS.split(' ').any(|other| other == word).then(|| format!("\"{word}\""))
-}
-
-fn in_source(text: &str) -> Option<String> {
-    source::scan(text).words.into_iter().find_map(|word| {
-        let named = lookup::relations_named(&CString::new(word.as_str()).ok()?);
-        in_word(&word).or_else(|| named.into_iter().find_map(|relation| in_relation(relation, &mut Vec::new())))
-    })
-}
-
-fn in_tree(tree: NodeRef, visited: &mut Vec<Oid>) -> Option<String> {
-    let mut found = None;
-    tree.contains(&mut |node| {
-        let mut tables = node.as_query().into_iter().flat_map(|query| query.entries()).filter_map(|it| it.relation());
-        let called = node.functions().into_iter().find_map(|it| in_word(&names::display(names::function(it))));
-        found = called.or_else(|| tables.find_map(|table| in_relation(table, visited)));
-        found.is_some()
-    });
-    found
-}
-
-fn in_relation(relation: Oid, visited: &mut Vec<Oid>) -> Option<String> {
-    stack::check_depth();
-    let class =
-        relations::class(relation).filter(|_| catalog::is_user_defined(relation) && !visited.contains(&relation))?;
-    visited.push(relation);
+/// Whether a relation has rows or a counter that only this node can reach.
+pub(super) fn is_local(relation: Oid) -> bool {
+    let Some(class) = relations::class(relation) else { return false };
     // Orochi's own relations have common names, and a session with temporary tables delegates nothing.
     let is_ours = [c"orochi", c"orochi_internal"].iter().any(|name| lookup::schema(name) == Some(class.relnamespace));
-    let is_local = match RelKind::of(relation) {
-        _ if is_ours || catalog::is_temporary_schema(class.relnamespace) => false,
-        RelKind::VIEW => return in_tree(relations::view_query(relation)?.node(), visited),
+    if is_ours || catalog::is_temporary_schema(class.relnamespace) {
+        return false;
+    }
+    match RelKind::new(class.relkind) {
+        RelKind::VIEW | RelKind::COMPOSITE_TYPE | RelKind::INDEX | RelKind::PARTITIONED_INDEX => false,
         RelKind::SEQUENCE => label::get(relation, 0, c"orochi_sequence").is_none(),
-        RelKind::COMPOSITE_TYPE => false,
-        _ => lookup::index_table(relation).is_none() && Distribution::of(relation).is_none(),
-    };
-    is_local.then(|| format!("local relation {}", relations::sql_name(relation)))
+        _ => Distribution::of(relation).is_none(),
+    }
 }

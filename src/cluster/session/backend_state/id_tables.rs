@@ -5,12 +5,11 @@
 use super::functions;
 use crate::cluster::metadata::definition::{self, Distribution};
 use crate::cluster::metadata::map::{ClusterMap, NodeId};
-use crate::cluster::planner::function_effects;
-use crate::pg::catalog::{self, Catalog, RelKind, inventory, lookup, relations};
+use crate::cluster::planner::function_effects::Body;
+use crate::pg::catalog::{self, Catalog, RelKind, inventory, relations};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::session_state::CatalogCache;
-use std::ffi::CString;
 use std::rc::Rc;
 
 #[derive(Default)]
@@ -56,22 +55,23 @@ fn search() -> IdTables {
     let (_scratch, mut found) = (ScratchContext::enter(), IdTables::default());
     let is_ours = |object| catalog::extension_of(object).as_deref() == Some("orochi");
     let builtins = || functions::ALL.iter().filter(|function| function.kind.is_id());
-    let asks = |source: &str| {
+    // Spares the parser most functions.
+    let may_ask = |source: &str| {
         let text = source.to_ascii_lowercase();
         builtins().any(|function| text.contains(function.name()))
     };
     let mut callers = Vec::from_iter(builtins().map(|function| Oid::from(function.oid)));
-    for (function, source) in inventory::functions_with_source(&asks) {
-        let words = function_effects::words(&source);
-        if words.contains("xmin") || words.contains("xmax") {
+    for (function, _) in inventory::functions_with_source(&may_ask) {
+        let body = Body::parse(function);
+        let names = body.names();
+        if !names.iter().any(|name| builtins().any(|builtin| builtin.name().as_bytes() == name.as_bytes())) {
+            continue;
+        }
+        if names.contains(c"xmin") || names.contains(c"xmax") {
             found.version_checks.push(function);
         } else if !is_ours(Catalog::Function.object(function)) {
             callers.push(function);
-            let names = words
-                .iter()
-                .filter(|_| words.contains("insert") || words.contains("update"))
-                .flat_map(|word| CString::new(&**word));
-            found.writers.extend(names.flat_map(|name| lookup::relations_named(&name)).map(|table| (function, table)));
+            found.writers.extend(body.written_relations().into_iter().map(|table| (function, table)));
         }
     }
     found.tables = inventory::tables_with_types(&[pg_sys::XID8OID, pg_sys::PG_SNAPSHOTOID, pg_sys::TXID_SNAPSHOTOID]);

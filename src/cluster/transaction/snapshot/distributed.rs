@@ -103,8 +103,14 @@ impl DistributedSnapshot {
         local.into_iter().for_each(RetainedSnapshot::release);
         let (taken, local) = (Rc::new(taken), RegisteredSnapshot::new(active.snap()));
         // SAFETY: `local` is dropped after the registration.
-        let _registration = running::Registration(unsafe { running::add(local.snap().raw(), taken.clone()) });
+        let _registration =
+            running::Registration(unsafe { running::add(local.snap().raw(), Some(taken.clone()), false) });
         body(&taken)
+    }
+
+    /// Whether a node took part, or could not be reached then.
+    pub(super) fn was_offered_to(&self, node: NodeId) -> bool {
+        self.nodes.borrow().contains(&node) || self.unreachable.contains(&node)
     }
 
     /// Selects it for the following fragments on a node, which takes its snapshot now if it has none.

@@ -3,12 +3,13 @@
 //!
 //! - [`reads`], [`tables`]: what a statement reads. [`reader`]: one node's steps. [`poll`]: the messages.
 //! - [`distributed`]: the coordinator's side. [`running`]: its open statements. [`held`]: the participant's side.
-//! - [`release`]: the end of a statement's snapshots.
+//! - [`foresight`]: refuses reads that a statement's snapshot does not cover. [`release`]: the end of its snapshots.
 //! - [`fixed`]: transaction-level snapshots. [`gate`]: the protocol during a rolling upgrade.
 //! - [`mod@standby_reads`]: queries on standbys. [`transfer`]: how those get the snapshot.
 
 mod distributed;
 mod fixed;
+mod foresight;
 mod gate;
 mod held;
 mod poll;
@@ -164,9 +165,17 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> S
         part::check_plan(query.plan()).or_raise();
     }
     let held = held::apply(query).or_raise();
+    let is_nested = held.is_none() && running::is_complete(query.snapshot);
+    if is_nested && PLANNED.get() {
+        foresight::check(query).or_raise();
+    }
     let point = find_point(query, held).or_raise();
-    // SAFETY: a query with a distributed snapshot keeps its local one until after ExecutorEnd, which drops the registration.
-    let entry = point.map_or(0, |point| unsafe { running::add(query.snapshot, point) });
+    let is_complete = held.is_none() && !is_nested && foresight::is_complete(query, point.is_some());
+    let mut entry = 0;
+    if point.is_some() || is_complete {
+        // SAFETY: the query keeps its local snapshot until after ExecutorEnd, which drops the registration.
+        entry = unsafe { running::add(query.snapshot, point, is_complete) };
+    }
     Start { entry, has_held_snapshot: held.is_some() }
 }
 

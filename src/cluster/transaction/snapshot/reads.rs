@@ -2,7 +2,7 @@
 
 use crate::cluster::metadata::map::{self, ClusterMap, NodeId};
 use crate::cluster::metadata::shard_pruning::Shards;
-use crate::cluster::planner::function_effects::{Effects, user_functions};
+use crate::cluster::planner::function_effects::{Effects, functions_with_effects};
 use crate::pg::catalog::{self, Volatility};
 use crate::pg::error::OrochiError;
 use crate::pg::node::plan_notes::{self, Note};
@@ -156,7 +156,7 @@ impl Calls {
             Some(call) => (call, &mut self.in_from),
             None => (node, &mut self.plain),
         };
-        for function in user_functions(node) {
+        for function in functions_with_effects(node) {
             list.extend((!list.contains(&function)).then_some(function));
         }
         node.for_each_child(|child| self.visit(child, is_in_policy));

@@ -5,6 +5,7 @@ use crate::cluster::metadata::definition::Distribution;
 use crate::cluster::metadata::map::{self, Version};
 use crate::cluster::metadata::shard_pruning::DistributionKey;
 use crate::pg::catalog::{self, BuiltinType, Catalog, Function, invalidation, label, lookup, names};
+use crate::pg::error::report::Report;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::session_state::CatalogCache;
@@ -17,6 +18,8 @@ use serde::{Deserialize, Serialize};
 use std::cell::OnceCell;
 use std::ffi::CString;
 use std::rc::Rc;
+
+const SPLIT_HINT: &str = "Move the rest of its work into a VOLATILE function, and distribute that.";
 
 /// The table's name survives a restore and a redistribution, and its group survives a rename.
 #[derive(Serialize, Deserialize)]
@@ -118,15 +121,26 @@ fn create_distributed_function(function_name: Option<Oid>, argument: Option<&str
     let label = (argument.is_some() || colocate_with.is_some()).then(|| {
         let label = new_label(function, argument, colocate_with.map(|table| table.0));
         let label = label.map_err(|reason| refuse(PgSqlErrorCode::ERRCODE_INVALID_PARAMETER_VALUE, reason)).or_raise();
-        if let Err(detail) = RemoteCall::new(function) {
-            let reason = (detail, "Move the rest of its work into a VOLATILE function, and distribute that.");
-            refuse(PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED, reason).raise();
+        match RemoteCall::new(function) {
+            Err(detail) => refuse(PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED, (detail, SPLIT_HINT)).raise(),
+            Ok(RemoteCall { doubt: Some(doubt), .. }) => warn_of_local_calls(&name, &doubt),
+            Ok(_) => {}
         }
         spi::quote_literal(serde_json::to_string(&label).unwrap_or_default())
     });
     let statement =
         format!("SECURITY LABEL FOR orochi_function ON ROUTINE {name} IS {}", label.as_deref().unwrap_or("NULL"));
     server::with_system_names(|| spi::run(&statement));
+}
+
+fn warn_of_local_calls(function: &str, doubt: &str) {
+    Report {
+        message: format!("calls of {function} will run on the coordinator"),
+        detail: Some(format!("It or code that it runs uses {doubt}, which may behave differently on another node.")),
+        hint: Some(SPLIT_HINT.into()),
+        ..Report::default()
+    }
+    .emit(PgLogLevel::WARNING);
 }
 
 /// The error is a detail and a hint.

@@ -2,7 +2,7 @@
 
 use crate::cluster::metadata::map::NodeId;
 use crate::cluster::participant::relay;
-use crate::cluster::planner::function_effects::session_use;
+use crate::cluster::planner::function_effects::Effects;
 use crate::cluster::planner::shippable;
 use crate::cluster::sys::deparsed::Deparsed;
 use crate::cluster::sys::privileges::CheckAs;
@@ -27,6 +27,8 @@ pub struct RemoteCall {
     may_commit: bool,
     /// In a select list, it may return one row per call: LIMIT can then stop it, and a row can be NULL.
     is_lazy: bool,
+    /// What it uses that may behave differently on another node. Its calls then stay here.
+    pub doubt: Option<String>,
 }
 
 #[derive(PartialEq)]
@@ -61,11 +63,15 @@ impl RemoteCall {
         if !shippable::is_on_all_nodes(Catalog::Function.object(function)) {
             return Err("It depends on an object that only this node has.".into());
         }
-        let control = session_use::transaction_control(function);
-        let may_commit = control.is_some();
-        if let Some(obstacle) = session_use::find(function).or(control.filter(|_| kind != Kind::Procedure)) {
-            return Err(format!("It or a function that it calls mentions {obstacle}."));
+        let session = &Effects::of(function).session;
+        let may_commit = session.ends_transactions;
+        if let Some(obstacle) = &session.obstacle {
+            return Err(format!("It or a function that it calls uses {obstacle}."));
         }
+        if may_commit && kind != Kind::Procedure {
+            return Err("It is no procedure, but it or a function that it calls ends transactions.".into());
+        }
+        let doubt = session.doubt.clone();
         all.iter().map(|(_, kind)| *kind).chain(declared).for_each(catalog::name_changes::watch_type);
         let mut numbers = 1..;
         let values = all.iter().filter_map(|(mode, value_type)| {
@@ -89,7 +95,7 @@ impl RemoteCall {
         let text = format!("{command} {name}({}) -- {}", Vec::from_iter(values).join(", "), function.to_u32());
         let is_lazy = kind == Kind::SetReturning
             && (function_language::sql_body(function).is_some() || !function_language::is_sql_or_plpgsql(function));
-        Ok(Self { text, arguments, result, kind, may_commit, is_lazy })
+        Ok(Self { text, arguments, result, kind, may_commit, is_lazy, doubt })
     }
 
     /// `frame` must be a call of this function. `None` if it has to run here.
@@ -99,7 +105,7 @@ impl RemoteCall {
         frame: Frame,
         is_whole_transaction: bool,
     ) -> Result<Option<Option<Datum>>, OrochiError> {
-        if self.is_lazy && !frame.prefers_materialized_set() {
+        if self.doubt.is_some() || self.is_lazy && !frame.prefers_materialized_set() {
             return Ok(None);
         }
         let parameters = Vec::from_iter(self.arguments.iter().enumerate().map(|(index, kind)| {

@@ -6,7 +6,7 @@
 use crate::cluster::executor::write::{tree, volatile};
 use crate::cluster::participant::relay;
 use crate::cluster::planner::deparse::operators;
-use crate::cluster::planner::function_effects::{Effects, session_use};
+use crate::cluster::planner::function_effects::Effects;
 use crate::cluster::planner::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::cluster::planner::shippable::{self, Shippability};
 use crate::cluster::planner::write::validate;
@@ -120,9 +120,11 @@ impl OnOwner {
             return self.is_required && name.starts_with("redirected_advisory");
         }
         let is_shared = |callee: &Oid| shippable::is_on_all_nodes(Catalog::Function.object(*callee));
+        let Effects { callees, session, .. } = &*Effects::of(function);
+        let is_same_on_all_nodes = !session.depends_on_node && session.doubt.is_none();
         !discard::has_temporary_schema()
-            && (self.is_required || session_use::is_independent_of_node(function))
-            && Effects::of(function).callees.iter().all(is_shared)
-            && session_use::find(function).is_none()
+            && session.obstacle.is_none()
+            && (self.is_required || is_same_on_all_nodes)
+            && callees.iter().all(is_shared)
     }
 }

@@ -1,0 +1,119 @@
+//! What the source of one function names, before any name is looked up.
+
+use super::plpgsql::{self, Part};
+use crate::pg::catalog::{expressions, lookup};
+use crate::pg::error::capture;
+use crate::pg::pg_sys::Oid;
+use crate::pg::server::function_language;
+use crate::pg::statement::raw_syntax::{self, Mention, Name};
+use pgrx::PgSqlErrorCode;
+use std::collections::BTreeSet;
+use std::ffi::{CStr, CString};
+
+#[derive(Default)]
+pub struct Body {
+    pub mentions: Vec<Mention>,
+    /// Why the function may do more than its mentions show.
+    pub unknown: Option<&'static str>,
+}
+
+impl Body {
+    /// For a function that is defined by a string, in any language but C.
+    pub fn parse(function: Oid) -> Self {
+        let source = expressions::function_source(function);
+        if !function_language::is_sql_or_plpgsql(function) {
+            return Self::unreadable(source, "another language than SQL or PL/pgSQL");
+        }
+        let parsed = unless_invalid(|| match function_language::is_sql(function) {
+            true => Some(Self { mentions: raw_syntax::mentions(&source), unknown: None }),
+            false => Self::parse_plpgsql(&source),
+        });
+        parsed.unwrap_or_else(|| Self::unreadable(source, "syntax that could not be analyzed"))
+    }
+
+    fn parse_plpgsql(source: &CStr) -> Option<Self> {
+        let mut body = Self::default();
+        for part in plpgsql::parts(source)? {
+            match part {
+                Part::Sql(text) => body.mentions.extend(raw_syntax::mentions(&text)),
+                Part::TypeName(name) => body.mentions.push(Mention::Type(Name { schema: None, name })),
+                Part::DynamicSql => body.unknown = Some("dynamic SQL"),
+                Part::Cursor => body.mentions.push(Mention::Cursor),
+            }
+        }
+        Some(body)
+    }
+
+    fn unreadable(source: CString, reason: &'static str) -> Self {
+        Self { mentions: vec![Mention::Literal(source)], unknown: Some(reason) }
+    }
+
+    /// The words in the strings of an unknown body, of which its statements are probably made. They can only add to its effects.
+    pub fn hints(&self) -> BTreeSet<CString> {
+        let mut found = BTreeSet::new();
+        if self.unknown.is_none() {
+            return found;
+        }
+        let is_separator = |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphanumeric() && *byte != b'_';
+        for mention in &self.mentions {
+            let Mention::Literal(text) = mention else { continue };
+            for word in text.as_bytes().split(is_separator).filter(|word| !word.is_empty()) {
+                found.extend(CString::new(word));
+                found.extend(CString::new(word.to_ascii_lowercase()));
+            }
+        }
+        found
+    }
+
+    /// Those that its own statements may insert into, update or delete from.
+    pub fn written_relations(&self) -> Vec<Oid> {
+        let mut found = Vec::new();
+        for mention in &self.mentions {
+            if let Mention::Target(name) = mention {
+                found.extend(relations_named(name));
+            }
+        }
+        let hints = self.hints();
+        if hints.contains(c"insert") || hints.contains(c"update") {
+            found.extend(hints.iter().flat_map(|hint| lookup::relations_named(hint)));
+        }
+        found
+    }
+
+    /// All its identifiers and hints.
+    pub fn names(&self) -> BTreeSet<CString> {
+        let mut found = self.hints();
+        for mention in &self.mentions {
+            match mention {
+                Mention::Identifier(name) | Mention::Field(name) => _ = found.insert(name.clone()),
+                Mention::Relation(name) | Mention::Type(name) | Mention::Call { function: name, .. } => {
+                    found.insert(name.name.clone());
+                    // The parser adds this schema to the names of standard SQL.
+                    found.extend(name.schema.clone().filter(|schema| schema.as_c_str() != c"pg_catalog"));
+                }
+                _ => {}
+            }
+        }
+        found
+    }
+}
+
+pub(super) fn relations_named(name: &Name) -> Vec<Oid> {
+    match &name.schema {
+        Some(schema) if schema.as_c_str() != c"pg_temp" => Vec::from_iter(lookup::relation(schema, &name.name)),
+        _ => lookup::relations_named(&name.name),
+    }
+}
+
+/// A body need not be valid until it runs. The lexer and the parser hold only memory, so their errors need no rollback.
+fn unless_invalid<T>(parse: impl FnOnce() -> Option<T>) -> Option<T> {
+    use PgSqlErrorCode::{ERRCODE_INSUFFICIENT_RESOURCES, ERRCODE_OPERATOR_INTERVENTION, ERRCODE_TRANSACTION_ROLLBACK};
+    let unrelated = [ERRCODE_INSUFFICIENT_RESOURCES, ERRCODE_OPERATOR_INTERVENTION, ERRCODE_TRANSACTION_ROLLBACK];
+    capture::catch(parse).unwrap_or_else(|caught| {
+        let class = capture::class(caught.failure().sqlstate as i32);
+        if unrelated.iter().any(|code| *code as i32 == class) {
+            caught.rethrow();
+        }
+        None
+    })
+}
