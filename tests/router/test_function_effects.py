@@ -109,6 +109,12 @@ def test_function_that_is_replaced_during_a_query(cluster, routed):
     assert values_around_a_commit(cluster, routed, "changing()") == ["100", "100"]
 
 
+def test_immutable_function_that_reads_below_a_volatile_one(routed):
+    ok(routed, """CREATE FUNCTION stock_rows(int) RETURNS bigint IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT count(*) FROM stock); END';
+        CREATE FUNCTION ask_rows(n int) RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN stock_rows(n); END'""")
+    assert ok(routed, "SELECT ask_rows(i) FROM generate_series(1, 2) i") == [("100",)] * 2
+
+
 def test_new_operator_and_cast_are_noticed(cluster, routed):
     ok(routed, """CREATE TYPE late AS (id int);
         CREATE FUNCTION late_total(late) RETURNS bigint STABLE LANGUAGE sql AS 'SELECT sum(v) FROM stock';

@@ -41,8 +41,8 @@ pub struct Effects {
     pub tables: Vec<Oid>,
     /// It has unknown code that runs with that snapshot.
     pub reads_any_table: bool,
-    /// It has compiled code whose queries are not listed, and need no common snapshot.
-    pub has_unforeseen_reads: bool,
+    /// It calls a function of this extension, whose queries are not listed.
+    pub calls_orochi: bool,
     pub may_write: bool,
     /// The other user functions that it may call.
     pub callees: Vec<Oid>,

@@ -127,7 +127,7 @@ impl Search {
         self.found.session.depends_on_node |= is_mutable && !is_string && !path.is_implicit;
         if catalog::extension_of(Catalog::Function.object(function)).as_deref() == Some("orochi") {
             self.found.reads_any_table |= names::function(function).as_deref() == Some(SNAPSHOT_FUNCTION);
-            self.found.has_unforeseen_reads |= is_mutable;
+            self.found.calls_orochi |= is_mutable;
             return;
         }
         if definition.prokind() == ProKind::Aggregate {
@@ -149,7 +149,9 @@ impl Search {
         let has_stable_calls = is_stable || path.has_stable_calls && function_language::is_sql(function);
         let inner = Path { is_stable, has_stable_calls, ..path };
         if function_language::is_compiled(function) {
-            self.compiled(function, volatility, inner);
+            if !compiled::is_inert(function) {
+                self.unknown("a function in C", volatility, inner);
+            }
         } else if let Some(tree) = standard_body {
             self.tree(tree, inner);
         } else {
@@ -166,15 +168,6 @@ impl Search {
         if function.to_u32() == pg_sys::F_PG_SHOW_ALL_SETTINGS {
             self.found.read_settings.add(&Settings::any());
         }
-    }
-
-    fn compiled(&mut self, function: Oid, volatility: Volatility, path: Path) {
-        if compiled::is_inert(function) {
-            return;
-        }
-        // It may run a query with the active snapshot, although that is not what VOLATILE means.
-        self.found.has_unforeseen_reads |= volatility == Volatility::Volatile;
-        self.unknown("a function in C", volatility, path);
     }
 
     /// Code that may do whatever its volatility allows.

@@ -32,8 +32,9 @@ pub(super) fn is_complete(query: StartingQuery, is_distributed: bool) -> bool {
     if !is_consistent() || !is_shareable() || server::in_recovery() || server::process::is_parallel_worker() {
         return false;
     }
-    let mut functions = [Note::Call, Note::PolicyCall].into_iter().flat_map(|note| plan_notes::values(plan, note));
-    functions.all(|function| !Effects::of(function.into()).has_unforeseen_reads)
+    let functions = [Note::Call, Note::PolicyCall].into_iter().flat_map(|note| plan_notes::values(plan, note));
+    // A VOLATILE function leaves its caller's snapshot active for the IMMUTABLE functions that it calls.
+    functions.map(|function| Effects::of(function.into())).all(|effects| !effects.may_write && !effects.calls_orochi)
 }
 
 /// For a query that shares the snapshot of such a statement.
