@@ -189,6 +189,7 @@ def test_cascading_drops_check_the_tables_that_they_reach(pair, session):
     assert on_both(pair, "SELECT count(*) FROM pg_constraint WHERE conrelid = 's.ours'::regclass") == ["0", "0"]
 
 
+@pytest.mark.slow
 def test_statement_statistics_omit_the_protocol(pair, session):
     ok(session, "CREATE EXTENSION pg_stat_statements SCHEMA s")
     pair.query("SELECT s.pg_stat_statements_reset()", node=2)

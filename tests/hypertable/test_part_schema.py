@@ -75,6 +75,7 @@ def test_dump_by_schema(server, database, options, dumped):
         assert schemas(session, f"{schema}.m") == ["parts"]
 
 
+@pytest.mark.slow
 def test_cluster(installation, make_server):
     spare = make_server()
     spare.query("CREATE EXTENSION orochi")

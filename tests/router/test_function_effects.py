@@ -127,6 +127,7 @@ def test_new_operator_and_cast_are_noticed(cluster, routed):
     assert values_around_a_commit(cluster, routed, "by_late()") == ["100", "100"]
 
 
+@pytest.mark.slow(keep=3)
 @pytest.mark.parametrize("name", SETTERS)
 def test_returning_sees_the_setting_of_a_trigger(routed, name):
     ok(routed, f"""BEGIN; CREATE FUNCTION mark() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN {SETTERS[name]}; RETURN NEW; END$$;

@@ -75,6 +75,7 @@ def test_installation_with_aliases(host):
     assert not differences(describe(host, "aliases", extensions), describe(host, "postgres", extensions))
 
 
+@pytest.mark.slow
 def test_cascade_of_another_extension(host, expected):
     run_with_unusual_settings(host, "cascaded", "CREATE EXTENSION dependent CASCADE")
     assert not differences(describe(host, "cascaded"), expected)
