@@ -171,6 +171,7 @@ def test_delegation_keeps_the_outcome(routed, tenants):
     assert ok(routed, f"SELECT to_char(due({who}, '01.02.2025'), 'YYYY-MM-DD')") == [("2025-02-01",)]
 
 
+@pytest.mark.slow
 def test_invalid_body_fails_only_when_it_runs(routed):
     for language, body in ("plpgsql", "BEGIN IF THEN 'open"), ("plpgsql", "BEGIN RETURN 1 +; END"), ("sql", "SELEC"):
         ok(routed, f"SET check_function_bodies = off; CREATE OR REPLACE FUNCTION broken() RETURNS int STABLE LANGUAGE {language} AS $${body}$$")

@@ -48,6 +48,16 @@ def test_guard_prevents_the_error(routed, plain, tenants, name):
                     assert outcome(routed, sql) == expected, (key, mode, argument)
 
 
+def test_failed_key_leaks_no_resources(routed):
+    """Only a commit warns of them."""
+    for name in "and", "case", "delete":
+        for mode in "force_custom_plan", "force_generic_plan":
+            statement = STATEMENTS[name].format(guard=IS_NUMBER, key=KEYS["cast"])
+            ok(routed, f"DEALLOCATE ALL; SET plan_cache_mode = {mode}; PREPARE q (text) AS {statement}")
+            result = perform(routed, "EXECUTE q ('x')")
+            assert (result.error, list(result.notices)) == (None, []), (name, mode)
+
+
 def test_unguarded_key_still_fails(routed):
     for mode in "force_custom_plan", "force_generic_plan":
         ok(routed, f"DEALLOCATE ALL; SET plan_cache_mode = {mode}; PREPARE q (text) AS SELECT FROM tags WHERE tenant = $1::int")

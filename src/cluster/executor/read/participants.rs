@@ -51,7 +51,7 @@ fn add_scan(reads: &mut Reads, remote: &RemoteQuery, query: Ref<QueryDesc>, map:
     let shards = remote.key_filter.filter(|filter| is_known_at_start(filter.value)).and_then(|filter| {
         // SAFETY: the filter needs only the statement's parameters, and its value is used before its memory is freed.
         let evaluate = || unsafe { with_value(filter.value, query, |value| remote.shards(value, map)) };
-        speculation::attempt(filter.value, evaluate)
+        speculation::attempt_planned(filter.value, evaluate)
     });
     let mut nodes = shards.unwrap_or(Shards::All).nodes(map, &remote.group);
     reads.here |= nodes.remove(&map.me);

@@ -137,7 +137,7 @@ impl Statement {
             // SAFETY: the value is planned and needs only the statement's parameters. It is hashed before its memory is freed.
             let evaluate =
                 || unsafe { with_value(filter.value, query, |value| Some(key.shards(filter, Some(value?), count))) };
-            speculation::attempt(filter.value, evaluate).flatten()
+            speculation::attempt_planned(filter.value, evaluate).flatten()
         })
     }
 }

@@ -11,22 +11,27 @@ use crate::pg::pg_sys::{self, Oid};
 use crate::pg::transaction::{state, subtransaction};
 use pgrx::PgSqlErrorCode::{ERRCODE_DATA_EXCEPTION, ERRCODE_UNDEFINED_OBJECT};
 
-/// `evaluate` must evaluate `value`, and do nothing else that can fail. `None` if it has failed.
+/// `evaluate` must plan or evaluate `value`, and do nothing else that can fail. `None` if it has failed.
 pub fn attempt<R>(value: NodeRef, evaluate: impl FnOnce() -> R) -> Option<R> {
-    let is_leaf = matches!(value.view(), View::Const(_) | View::Param(_));
-    if is_leaf {
-        return Some(evaluate());
-    }
-    if holds_only_memory(value) {
-        return unless_invalid(evaluate);
-    }
-    if !Hoisting(&in_whole_query).may_fail(value) {
+    if is_leaf(value) || !Hoisting(&in_whole_query).may_fail(value) {
         return Some(evaluate());
     }
     if state::in_parallel_mode() {
         return None;
     }
     subtransaction::attempt(evaluate).ok()
+}
+
+/// The same for a value that is planned already. Constant folding would pin catalog entries, which only a rollback releases.
+pub fn attempt_planned<R>(value: NodeRef, evaluate: impl FnOnce() -> R) -> Option<R> {
+    if !is_leaf(value) && holds_only_memory(value) {
+        return unless_invalid(evaluate);
+    }
+    attempt(value, evaluate)
+}
+
+fn is_leaf(value: NodeRef) -> bool {
+    matches!(value.view(), View::Const(_) | View::Param(_))
 }
 
 /// Whether an invalid argument leaves no lock or pin behind, so that the error needs no rollback. That spares a tenant's statements
