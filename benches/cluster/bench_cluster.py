@@ -4,7 +4,7 @@
 
 Scale factor 1; at the small size 0.01. Orders and their items are distributed by the order's key, all others are reference tables; there are primary
 keys. The one server has the tables as plain ones, and once more with the same shards. Each side runs the plan that its planner
-chooses. Exits with 1 if a result differs or, at full size, above the bar.
+chooses. Exits with 1 if a result differs or, at full size, above a bar.
 """
 
 from benches.common import race
@@ -17,8 +17,9 @@ from harness.server import Server
 
 KEYS = {"orders": "o_orderkey", "lineitem": "l_orderkey"}
 CONFIG = {"shared_buffers": "1GB", "orochi.processors": "0", "wal_level": "replica"}
-#: Of the cluster's time for all queries over that of one server.
-BAR = 1.5
+#: Of the cluster's time for all queries over that of one server, and the same for each query.
+BAR = 1.25
+QUERY_BAR = 2.5
 
 
 def load(servers: list[Server], schema: str, scale: float) -> None:
@@ -60,6 +61,8 @@ def main() -> None:
             print(f"sums: plain tables {plain:.2f} s, shards on one server {shards:.2f} s, cluster {ours:.2f} s")
             print(f"cluster:shards on one server: {race.ratio(ours, shards):.2f}")
             contest.bar("cluster:plain tables", race.ratio(ours, plain), BAR)
+            each = [(query, contest.against(query, "plain")) for query in contest.queries]
+            contest.bar_each("cluster:plain tables", each, QUERY_BAR)
             contest.finish()
     finally:
         cluster.destroy()

@@ -157,13 +157,7 @@ impl Source {
             // SAFETY: the gatherers have the kinds of the node's columns.
             unsafe { rows.push(slot)? };
         }
-        if rows.len == 0 {
-            return Ok(None);
-        }
-        let (len, columns) = (rows.len, rows.finish()?);
-        let nothing = || Rc::new(Column::null(Kind::Truth));
-        let columns = columns.into_iter().map(|column| column.unwrap_or_else(nothing)).collect();
-        Ok(Some(Batch { rows: Selection::first(len), len, columns }))
+        rows.into_batch()
     }
 }
 
@@ -207,6 +201,17 @@ impl Rows {
         }
         self.len += 1;
         Ok(())
+    }
+
+    /// `None` if there are no rows. Columns without a gatherer are placeholders.
+    pub fn into_batch(self) -> Result<Option<Batch>, OrochiError> {
+        if self.len == 0 {
+            return Ok(None);
+        }
+        let (len, columns) = (self.len, self.finish()?);
+        let nothing = || Rc::new(Column::null(Kind::Truth));
+        let columns = columns.into_iter().map(|column| column.unwrap_or_else(nothing)).collect();
+        Ok(Some(Batch { rows: Selection::first(len), len, columns }))
     }
 
     pub fn finish(self) -> Result<Vec<Option<Rc<Column>>>, OrochiError> {

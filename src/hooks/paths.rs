@@ -63,6 +63,10 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(
                 reserve::require();
                 cluster::planner::set_rel_pathlist(root, rel);
             }
+            if (*entry).rtekind == RTEKind::RTE_FUNCTION && cluster::executor::exchange::statistics::may_concern() {
+                reserve::require();
+                cluster::planner::set_exchange_paths(root, rel);
+            }
             if is_partitioned
                 && (*rel).reloptkind == RelOptKind::RELOPT_OTHER_MEMBER_REL
                 && !(*root).query_pathkeys.is_null()

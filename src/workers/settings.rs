@@ -52,10 +52,15 @@ pub fn init() {
     detected_cpus();
 }
 
-/// `orochi.cpus`, or the detected CPU count if it is 0.
+/// `orochi.processors`, or the detected CPU count if it is 0.
 pub fn cpus() -> i32 {
+    share_of_cpus(1)
+}
+
+/// The same for one of several busy servers on this machine, which divide the detected count among them.
+pub fn share_of_cpus(servers: i32) -> i32 {
     match PROCESSORS.get() {
-        0 => detected_cpus(),
+        0 => (detected_cpus() / servers.max(1)).max(1),
         count => count,
     }
 }

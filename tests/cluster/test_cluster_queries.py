@@ -124,14 +124,17 @@ def compare_all(nodes, source, target, queries):
 
 
 @pytest.mark.slow
-def test_random_queries(nodes):
+@pytest.mark.parametrize("method", ["heap", "columnar"])
+def test_random_queries(nodes, method):
     """Random statements on random tables, from the nodes in turn."""
+    # Without a fixed cost, batches and exchanges pay for all sizes.
+    costs = {"seq_page_cost": "0"} if method == "columnar" else {}
     counts = Counter()
     for part in range(-(-RANDOM // PER_SCHEMA)):
         seed = f"{settings.SEED}.{part}"
         schema = Schema(seed)
-        make(nodes, schema)
-        sessions = [nodes.connect(number, options={"timezone": schema.zone, "statement_timeout": "20s"}) for number in (1, 2, 3)]
+        make(nodes, schema, method)
+        sessions = [nodes.connect(number, options={"timezone": schema.zone, "statement_timeout": "20s", **costs}) for number in (1, 2, 3)]
         maker = Queries(schema, f"{seed}/queries")
         chances = random.Random(f"{seed}/empty")
         for number in range(min(PER_SCHEMA, RANDOM)):
@@ -142,7 +145,7 @@ def test_random_queries(nodes):
     assert counts["compared"] >= 0.8 * RANDOM and counts["empty"] <= 0.4 * RANDOM
 
 
-def make(nodes, schema):
+def make(nodes, schema, method):
     """The schema's tables, whole in h and distributed in d."""
     for number in (1, 2, 3):
         session = nodes.connect(number, options={"timezone": schema.zone})
@@ -160,7 +163,7 @@ def make(nodes, schema):
                     copy_in(session, step.sql, step.data)
         session.close()
     for table in schema.tables:
-        nodes.distribute(f"h.{table.name}", f"d.{table.name}", "id", group="random:8")
+        nodes.distribute(f"h.{table.name}", f"d.{table.name}", "id", group="random:8", method=method)
 
 
 def compare(session, query, chances, counts, where):

@@ -117,6 +117,9 @@ def session_pair(cluster, sessions):
 @pytest.mark.slow(keep=4)
 @pytest.mark.parametrize("query", REDUCED)
 def test_coordinator_gets_few_rows(pair, query):
+    if "clicks" in query:
+        # At this size, fetching a columnar table in batches costs less than starting an exchange.
+        ok(pair[1], "SET seq_page_cost = 0")
     compare(pair, query)
     text = plan(pair[1], query, "ANALYZE, VERBOSE, COSTS OFF, TIMING OFF")
     assert exchanges(pair[1], query) == REDUCED[query], text

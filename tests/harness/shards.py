@@ -60,7 +60,7 @@ class Nodes:
                 for statement in statements:
                     ok(session, statement)
 
-    def distribute(self, source, target, key, places=None, shards=SHARDS, group=None):
+    def distribute(self, source, target, key, places=None, shards=SHARDS, group=None, method="heap"):
         """Makes a distributed table with the columns and rows of one that is whole on every node. `places` are the nodes of the shards."""
         places = places or [1 + shard % len(self.servers) for shard in range(shards)]
         group = group or f"{target}:{shards}".replace('"', "")
@@ -71,7 +71,7 @@ class Nodes:
                                       WHERE attrelid = '{target}'::regclass AND attnum > 0 AND attgenerated = ''""")[0][0]
             for shard in (shard for shard, place in enumerate(places) if place == number):
                 part = f"{target}_{shard}"
-                ok(session, f"CREATE TABLE {part} PARTITION OF {target} FOR VALUES WITH (MODULUS {shards}, REMAINDER {shard})")
+                ok(session, f"CREATE TABLE {part} PARTITION OF {target} FOR VALUES WITH (MODULUS {shards}, REMAINDER {shard}) USING {method}")
                 ok(session, f"INSERT INTO {part} ({columns}) SELECT {columns} FROM {source} t"
                             f" WHERE satisfies_hash_partition('{target}'::regclass, {shards}, {shard}, t.{key})")
             ok(session, f"SECURITY LABEL FOR orochi_cluster ON TABLE {target} IS 'shards={shards}, group={group}'")

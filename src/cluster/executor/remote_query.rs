@@ -1,5 +1,6 @@
 //! What the planner tells the executor about a query for other nodes.
 
+use super::exchange;
 use super::newest_chunks::NewestChunks;
 use crate::cluster::metadata::map::ClusterMap;
 use crate::cluster::metadata::part;
@@ -164,6 +165,8 @@ pub struct RemoteQuery {
     pub newest: Option<NewestChunks>,
     /// If there are any, each has a child plan, and `includes_coordinator` is set.
     pub inputs: Vec<ExchangeInput>,
+    /// Unless it is empty, nodes return encoded batches of columns with these types, as the query's only column.
+    pub batch_types: Vec<String>,
     /// The values of `$1` and the following.
     #[serde(skip)]
     pub parameters: Vec<NodeRef>,
@@ -187,7 +190,8 @@ struct Layout {
 impl RemoteQuery {
     /// Nodes run it with the snapshot that they hold for the coordinator's query, or else with a new one.
     pub fn text(&self, version: u64, by_snapshot: bool) -> String {
-        template::render(&self.template, |number| part::Aliases { version, by_snapshot }.of(number))
+        let text = template::render(&self.template, |number| part::Aliases { version, by_snapshot }.of(number));
+        if self.batch_types.is_empty() { text } else { exchange::sql::batching(&text, &self.batch_types) }
     }
 
     /// For EXPLAIN, which numbers the exchanges.

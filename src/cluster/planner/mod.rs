@@ -33,8 +33,9 @@ use super::executor;
 use super::executor::row_location::has_row_locations;
 use super::metadata::map;
 use crate::pg::catalog::unsharded;
-use crate::pg::node::{JoinKind, Ref};
+use crate::pg::node::{JoinKind, Planner, Ref, field};
 use crate::pg::pg_sys::{self, Oid, PlannerInfo, RelOptInfo};
+use crate::pg::statement;
 use pgrx::pg_guard;
 use router::Routing;
 use std::ffi::{CStr, c_char};
@@ -43,10 +44,24 @@ use std::ffi::{CStr, c_char};
 pub fn register() {
     crate::cluster::transaction::snapshot::register(executor::read::participants::reads);
     crate::cluster::executor::exchange::register(executor::read::scan::produce);
+    crate::execution::planning::register_server_count(busy_nodes_here);
     executor::read::scan::register();
-    executor::read::combine_distinct::register();
+    executor::read::combine_aggregates::init();
+    executor::exchange::decode::register();
+    executor::exchange::encode::register();
     executor::read::row_locks::register();
     executor::read::recheck::register();
+}
+
+/// The nodes on this server's host if a coordinator has sent the statement, since it usually runs on all of them. Otherwise 1.
+fn busy_nodes_here(root: Planner) -> i32 {
+    let levels = std::iter::successors(Some(root), |level| field!(level.parent_root));
+    if !levels.last().is_some_and(|top| statement::is_deparsed(top.query().stmt_location)) {
+        return 1;
+    }
+    let Ok(Some(map)) = map::current() else { return 1 };
+    let Some(me) = map.node(map.me) else { return 1 };
+    map.nodes.iter().filter(|node| node.host == me.host).count() as i32
 }
 
 /// Adapts a statement to the cluster before it is planned.
@@ -88,6 +103,17 @@ pub unsafe extern "C-unwind" fn set_rel_pathlist(root: *mut PlannerInfo, rel: *m
         entry if entry.inh => read::union_all::restore_members(root, rel),
         _ => query_pushdown::placeholder::set_paths(root, rel),
     }
+}
+
+/// Replaces the paths of a function in FROM if it reads a large exchange.
+///
+/// # Safety
+/// The arguments must be those of `set_rel_pathlist_hook`.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn set_exchange_paths(root: *mut PlannerInfo, rel: *mut RelOptInfo) {
+    // SAFETY: both belong to the query that is being planned.
+    let (root, rel) = unsafe { (Ref::of(root), Ref::of(rel)) };
+    read::batch_transfer::decode_exchange(root, rel);
 }
 
 /// Replaces the paths of an unsharded table if its rows are on another node, and returns whether they are.
@@ -152,6 +178,7 @@ pub unsafe extern "C-unwind" fn add_upper_paths(
         (pg_sys::UpperRelationKind::UPPERREL_GROUP_AGG, Some(input)) if output.is_upper() => {
             read::aggregate_pushdown::add_group_paths(root, input, output);
             read::partial_aggregates::emit_states(root, input, output);
+            read::batch_transfer::encode_rows(root, input, output);
         }
         (pg_sys::UpperRelationKind::UPPERREL_DISTINCT, Some(input)) => {
             read::aggregate_pushdown::add_distinct_paths(root, input, output);

@@ -125,7 +125,7 @@ pub unsafe extern "C-unwind" fn set_paths(root: *mut PlannerInfo, rel: *mut RelO
     if !rel.is_base() || index.is_some_and(|index| index.coverage > 0.0) {
         planning::remove_seqscans(rel);
     }
-    planning::add_paths(rel, f64::from(rel.pages), |workers| path(root, rel, workers, index, columns));
+    planning::add_paths(root, rel, f64::from(rel.pages), |workers| path(root, rel, workers, index, columns));
 }
 
 /// Whether PostgreSQL's path takes less time than planning and starting another one. With the setting, even tiny tables are vectorized.

@@ -22,6 +22,7 @@ use crate::pg::pg_sys::{
 use crate::pg::server::shmem;
 use crate::pg::{LockMode, OpenRel};
 use std::cell::Cell;
+use std::sync::OnceLock;
 
 pub(super) static PATH_TYPE: PathType<ScanPayload> = PathType::new(node::NAME, &node::SCAN_METHODS);
 
@@ -121,7 +122,7 @@ pub unsafe fn set_rel_pathlist(root: *mut PlannerInfo, rel: *mut RelOptInfo, ind
     if !is_lookup {
         limit_field_selectivity(root, rel, clauses);
         remove_seqscans(rel);
-        add_paths(rel, f64::from(rel.pages) * COMPRESSION, |workers| path(root, rel, workers, &found));
+        add_paths(root, rel, f64::from(rel.pages) * COMPRESSION, |workers| path(root, rel, workers, &found));
     }
     prevent_physical_tlist(rel);
 }
@@ -239,14 +240,14 @@ pub(super) fn remove_seqscans(rel: PlannerRel) {
 }
 
 /// Adds a serial and a parallel path, given their number of workers. That follows from the size of the table as a heap.
-pub(super) fn add_paths(rel: PlannerRel, heap_pages: f64, path: impl Fn(i32) -> Ref<Path>) {
+pub(super) fn add_paths(root: Planner, rel: PlannerRel, heap_pages: f64, path: impl Fn(i32) -> Ref<Path>) {
     rel.add_path(path(0));
     if !rel.lateral_relids.is_null() {
         return;
     }
     set!(rel, pathlist = keeping_batches(nodes!(rel.pathlist), || path(0)));
     if settings::enable_parallel_query() && rel.consider_parallel {
-        let workers = rel.workers_for(heap_pages, max_workers());
+        let workers = rel.workers_for(heap_pages, max_workers(root));
         if workers > 0 {
             rel.add_partial_path(path(workers));
             set!(rel, partial_pathlist = keeping_batches(nodes!(rel.partial_pathlist), || path(workers)));
@@ -254,10 +255,20 @@ pub(super) fn add_paths(rel: PlannerRel, heap_pages: f64, path: impl Fn(i32) -> 
     }
 }
 
+/// The number of servers on this machine that run a statement at once.
+static SERVER_COUNT: OnceLock<fn(Planner) -> i32> = OnceLock::new();
+
+/// Once, in `_PG_init`.
+pub fn register_server_count(count: fn(Planner) -> i32) {
+    let _ = SERVER_COUNT.set(count);
+}
+
 /// The worker limit of a scan. Batches are CPU-bound, so workers beyond the number of CPUs only add startup time.
-fn max_workers() -> i32 {
+fn max_workers(root: Planner) -> i32 {
+    let servers = SERVER_COUNT.get().map_or(1, |count| count(root));
+    let cpus = crate::workers::settings::share_of_cpus(servers);
     let (most, leader) = (costs::max_parallel_workers_per_gather(), costs::parallel_leader_participation());
-    most.min(settings::parallel_workers()).min(crate::workers::settings::cpus() - i32::from(leader))
+    most.min(settings::parallel_workers()).min(cpus - i32::from(leader))
 }
 
 /// Limits vectorized Appends to the workers of one scan. PostgreSQL raises their number with that of the partitions.
@@ -267,7 +278,7 @@ fn max_workers() -> i32 {
 pub unsafe fn limit_workers(root: *mut PlannerInfo, rel: *mut RelOptInfo) {
     // SAFETY: both live until planning ends.
     let (root, rel) = unsafe { (Ref::of(root), Ref::of(rel)) };
-    let limit = max_workers();
+    let limit = max_workers(root);
     let is_oversized = |path: Ref<Path>| {
         matches!(path.view(), PathView::AppendPath(_)) && path.parallel_workers > limit && produces_batches(path)
     };

@@ -10,7 +10,7 @@ use super::shape::Shape;
 use super::strategy::{Strategy, partition_bits};
 use super::{metadata, node};
 use crate::execution::batch_path::{
-    any_source, can_project, driving_rel, output_of, produces_batches, string_cost, vectorizable,
+    any_source, batch_cost, can_project, driving_rel, output_of, produces_batches, string_cost, vectorizable,
 };
 use crate::execution::batch_source::reads_rows;
 use crate::execution::custom_path::{
@@ -119,6 +119,25 @@ pub unsafe fn add_distinct_paths(root: *mut PlannerInfo, input: *mut RelOptInfo,
     let Some((child, _)) = any_source(nodes!(input.pathlist)) else { return };
     let (groups, wanted, having) = (distinct_expressions(root), Vec::new(), NodeList::EMPTY);
     Aggregation { root, output, having, groups, wanted, target: child.target(), keys_only: true, sets: 0 }.add(input);
+}
+
+/// A path that groups the rows of `child` by the query's keys, but computes other aggregates than the query's own.
+pub fn custom_aggregation(
+    root: Planner,
+    output: PlannerRel,
+    child: Ref<Path>,
+    target: Ref<PathTarget>,
+    having: NodeList,
+) -> Option<Ref<Path>> {
+    let query = root.query();
+    if !uses_key_equality(root, nodes!(query.groupClause)) {
+        return None;
+    }
+    let wanted = nodes!(target.exprs).iter().chain(having.iter()).collect();
+    let groups = group_expressions(root);
+    let aggregation = Aggregation { root, output, having, groups, wanted, target, keys_only: false, sets: 0 };
+    let grouping = aggregation.grouping(child).ok()?;
+    Some(aggregation.path(child, batch_cost(child), &grouping, Mode::Whole, target).header())
 }
 
 fn group_expressions(root: Planner) -> Vec<NodeRef> {

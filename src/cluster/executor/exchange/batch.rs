@@ -5,12 +5,14 @@
 
 use crate::cluster::planner::shippable;
 use crate::cluster::transport::codec::{Decoder, Encoder};
+use crate::execution::{Gatherer, Rows};
 use crate::pg::OidExt;
 use crate::pg::catalog::{self, BuiltinType, Catalog};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::values;
 use crate::pg::node::NodeRef;
 use crate::pg::pg_sys::{self, Datum, Oid};
+use base64::prelude::{BASE64_STANDARD_NO_PAD as BASE64, Engine};
 use std::ffi::CStr;
 
 const HEADER: usize = 8;
@@ -57,6 +59,43 @@ impl<T> Format<T> {
     }
 }
 
+impl Format<Decoder> {
+    /// Appends an encoded value to a column. `image` is working memory.
+    ///
+    /// # Safety
+    /// The gatherer must have the kind of the format's type.
+    #[inline]
+    unsafe fn gather(
+        &mut self,
+        bytes: Option<&[u8]>,
+        gatherer: &mut Gatherer,
+        image: &mut Vec<u8>,
+    ) -> Result<(), OrochiError> {
+        let Some(bytes) = bytes else {
+            // SAFETY: NULL is a value of every kind.
+            return unsafe { gatherer.push(None) };
+        };
+        match self {
+            Self::Word(size) | Self::Fixed(size) if *size == bytes.len() => gatherer.push_stored(bytes),
+            Self::Word(_) | Self::Fixed(_) => Err(malformed()),
+            Self::Varlena => {
+                image.clear();
+                match u8::try_from(bytes.len() + 1).ok().filter(|length| *length < 1 << 7) {
+                    Some(length) => image.push(length << 1 | 1),
+                    None => image.extend(((bytes.len() as u32 + 4) << 2).to_le_bytes()),
+                }
+                image.extend_from_slice(bytes);
+                gatherer.push_image(image)
+            }
+            Self::Text(decoder) => {
+                let value = decoder.decode(CStr::from_bytes_with_nul(bytes).map_err(|_| malformed())?);
+                // SAFETY: the decoder returns values of the format's type.
+                unsafe { gatherer.push(Some(value)) }
+            }
+        }
+    }
+}
+
 /// Keeps a node whose schema differs from reading bytes as another type.
 fn signature(types: &[Oid]) -> u32 {
     let portable = types.iter().map(|kind| Some(catalog::base_type(*kind)).filter(|kind| catalog::is_builtin(*kind)));
@@ -67,6 +106,15 @@ fn signature(types: &[Oid]) -> u32 {
 pub struct Batch(pub Vec<u8>);
 
 impl Batch {
+    /// Batches travel as text.
+    pub fn to_base64(&self) -> String {
+        BASE64.encode(&self.0)
+    }
+
+    pub fn from_base64(text: &[u8]) -> Result<Self, OrochiError> {
+        BASE64.decode(text).map(Self).map_err(|_| malformed())
+    }
+
     fn word(&self, offset: usize) -> u32 {
         self.0.get(offset..).and_then(<[u8]>::first_chunk).map_or(0, |bytes| u32::from_le_bytes(*bytes))
     }
@@ -103,6 +151,20 @@ impl<'a> Iterator for Values<'a> {
             prefix => usize::from(prefix - 1),
         };
         self.0.split_off(..length).map(Some)
+    }
+}
+
+/// The rows of a batch that are yet to be decoded.
+#[derive(Default)]
+pub struct Cursor {
+    batch: Batch,
+    rows: u32,
+    offset: usize,
+}
+
+impl Cursor {
+    pub fn is_at_end(&self) -> bool {
+        self.rows == 0
     }
 }
 
@@ -159,9 +221,7 @@ impl RowDecoder {
         Self { formats, signature: signature(types) }
     }
 
-    /// Passes the values and null flags of each row to `row`, which may only copy them into a tuple: they need not be aligned.
-    /// Allocates in the current memory context.
-    pub fn decode(&mut self, batch: &Batch, mut row: impl FnMut(&mut [Datum], &mut [bool])) -> Result<(), OrochiError> {
+    fn check(&self, batch: &Batch) -> Result<(), OrochiError> {
         if batch.word(4) != self.signature {
             return Err(OrochiError::OperationFailed {
                 what: "could not read the rows of another node".into(),
@@ -170,6 +230,42 @@ impl RowDecoder {
                 hint: Some("Check orochi.health() for schema drift."),
             });
         }
+        Ok(())
+    }
+
+    pub fn open(&self, batch: Batch) -> Result<Cursor, OrochiError> {
+        self.check(&batch)?;
+        Ok(Cursor { rows: batch.rows(), batch, offset: HEADER })
+    }
+
+    /// Moves rows from a cursor into columns, until one of them ends. Allocates in the current memory context.
+    ///
+    /// # Safety
+    /// The cursor must come from this decoder, and each gatherer must have the kind of its column's type.
+    pub unsafe fn gather(&mut self, cursor: &mut Cursor, rows: &mut Rows) -> Result<(), OrochiError> {
+        let mut encoded = Values(cursor.batch.0.get(cursor.offset..).unwrap_or_default());
+        let mut image = Vec::new();
+        while cursor.rows > 0 && rows.has_capacity() {
+            let before = encoded.0.len();
+            for (format, gatherer) in self.formats.iter_mut().zip(&mut rows.gatherers) {
+                let bytes = encoded.next().ok_or_else(malformed)?;
+                if let Some(gatherer) = gatherer {
+                    // SAFETY: the format and the gatherer belong to the same column.
+                    unsafe { format.gather(bytes, gatherer, &mut image) }?;
+                }
+            }
+            rows.len += 1;
+            rows.bytes += before - encoded.0.len();
+            cursor.rows -= 1;
+        }
+        cursor.offset = cursor.batch.0.len() - encoded.0.len();
+        Ok(())
+    }
+
+    /// Passes the values and null flags of each row to `row`, which may only copy them into a tuple: they need not be aligned.
+    /// Allocates in the current memory context.
+    pub fn decode(&mut self, batch: &Batch, mut row: impl FnMut(&mut [Datum], &mut [bool])) -> Result<(), OrochiError> {
+        self.check(batch)?;
         let (mut values, mut nulls) = (vec![Datum::null(); self.formats.len()], vec![true; self.formats.len()]);
         let mut encoded = batch.values();
         for _ in 0..batch.rows() {

@@ -6,8 +6,11 @@
 //!
 //! - [`routing`]: which node gets a row. [`spool`]: batches in memory and on disk.
 //! - [`sql`]: the functions that nodes call. [`statistics`]: what a consumer's planner knows of the rows.
+//! - [`encode`], [`decode`]: the plan nodes between these batches and the vectorized executor's. They also carry large results to the coordinator.
 
 mod batch;
+pub(in crate::cluster) mod decode;
+pub(in crate::cluster) mod encode;
 mod routing;
 mod spool;
 pub(in crate::cluster) mod sql;

@@ -10,20 +10,26 @@ use crate::pg::transaction::resource_owner::ResourceOwner;
 /// A node, or `None` for all consumers.
 pub type Destination = Option<NodeId>;
 
+/// How far one reader has got. The default is the beginning.
+#[derive(Default)]
+pub struct Position {
+    /// The batches in memory that it has read, and the bytes of the file.
+    batches: usize,
+    bytes: u64,
+}
+
 /// Invariant: the memory context and the resource owner outlive it. After an error, they free the file.
 pub struct Spool {
     home: (Context, ResourceOwner),
     free_memory: usize,
     batches: Vec<(Destination, Batch)>,
     file: Option<TempFile>,
-    /// The number of batches that have been read.
-    position: usize,
     pub rows: u64,
 }
 
 impl Spool {
     pub fn new(home: (Context, ResourceOwner), memory: usize) -> Self {
-        Self { home, free_memory: memory, batches: Vec::new(), file: None, position: 0, rows: 0 }
+        Self { home, free_memory: memory, batches: Vec::new(), file: None, rows: 0 }
     }
 
     pub fn push(&mut self, destination: Destination, mut batch: Batch) {
@@ -40,28 +46,23 @@ impl Spool {
         file.write(&batch.0);
     }
 
-    pub fn rewind(&mut self) {
-        self.position = 0;
-    }
-
-    pub fn read(&mut self) -> Result<Option<(Destination, Batch)>, OrochiError> {
-        let position = self.position;
-        self.position += 1;
-        let Some(file) = self.file.as_mut().filter(|_| position >= self.batches.len()) else {
-            return Ok(self.batches.get(position).cloned());
-        };
-        if position == self.batches.len() {
-            file.rewind()?;
+    pub fn read(&mut self, position: &mut Position) -> Result<Option<(Destination, Batch)>, OrochiError> {
+        if let Some(batch) = self.batches.get(position.batches) {
+            position.batches += 1;
+            return Ok(Some(batch.clone()));
         }
+        let Some(file) = &mut self.file else { return Ok(None) };
         let mut header = [0u64; 2];
-        if !file.read(bytemuck::bytes_of_mut(&mut header))? {
+        if !file.read_from(position.bytes, bytemuck::bytes_of_mut(&mut header))? {
             return Ok(None);
         }
-        let mut bytes = vec![0; header[1] as usize];
+        let [destination, length] = header;
+        let mut bytes = vec![0; length as usize];
         if !file.read(&mut bytes)? {
             return Err(malformed());
         }
-        Ok(Some((NodeId::try_from(header[0]).ok(), Batch(bytes))))
+        position.bytes += size_of_val(&header) as u64 + length;
+        Ok(Some((NodeId::try_from(destination).ok(), Batch(bytes))))
     }
 
     pub fn clear(&mut self) {

@@ -4,8 +4,9 @@
 //! stands in the text of a deparsed statement. A user's call is never deparsed, because it is not shippable.
 
 use super::batch::{Batch, RowDecoder, malformed};
+use super::encode::Sink;
 use super::routing::Routing;
-use super::spool::Destination;
+use super::spool::{Destination, Position};
 use super::store;
 use crate::cluster::planner::deparse::expression::column_name;
 use crate::pg::catalog::{self, BuiltinType};
@@ -13,9 +14,8 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::call_site;
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::memory::ScratchContext;
-use crate::pg::node::{NodeRef, Ref, build};
+use crate::pg::node::{NodeRef, Planner, Ref, build, c_string, child, children, construct, items, nodes};
 use crate::pg::{check_for_interrupts, pg_sys, server, statement};
-use base64::prelude::{BASE64_STANDARD_NO_PAD as BASE64, Engine};
 use pgrx::{PgSqlErrorCode, extension_sql, pg_extern};
 use serde::{Deserialize, Serialize};
 use std::ffi::CStr;
@@ -39,12 +39,67 @@ CREATE FUNCTION orochi_internal.exchange_rows(exchange bigint) RETURNS SETOF rec
     name = "exchange"
 );
 
+/// Marks a [`batching`] query. The outputs of all other deparsed queries have generated names.
+const BATCHES: &CStr = c"orochi_batches";
+
+fn output_name(position: usize) -> String {
+    format!("orochi_output_{position}")
+}
+
+/// A query that returns the rows of another one in encoded batches. `types` has the [`batch_type`] of each of its leading outputs.
+///
+/// The aggregate is never executed: the node's planner replaces it by EncodeBatches.
+pub fn batching(query: &str, types: &[String]) -> String {
+    let declared = Vec::from_iter((0..types.len()).map(output_name)).join(", ");
+    let cast = |(position, kind)| format!("{}::{kind}", output_name(position));
+    let columns = Vec::from_iter(types.iter().enumerate().map(cast)).join(", ");
+    let marker = BATCHES.to_string_lossy();
+    format!("SELECT string_agg(ROW({columns})::text, '') AS {marker} FROM ({query}) AS source ({declared})")
+}
+
+/// The type in which a column is encoded. Deparsing may have dropped a cast between types with the same representation.
+pub fn batch_type(column: NodeRef) -> String {
+    catalog::type_name(catalog::base_type(column.result_type()))
+}
+
+/// Where a [`batching`] or [`producing`] query sends its rows, and their columns. `None` for any other query.
+pub fn recognize(root: Planner) -> Option<(Sink, Vec<NodeRef>)> {
+    let query = root.query();
+    if root.query_level != 1 || !statement::is_deparsed(query.stmt_location) {
+        return None;
+    }
+    let argument = |call: NodeRef| {
+        let call = call.as_aggref()?;
+        items!(call.args, TargetEntry).next().map(Ref::value)
+    };
+    if let Some(output) = query.outputs().next() {
+        if c_string!(output.resname) != Some(BATCHES) {
+            return None;
+        }
+        let text = argument(output.value())?.cast::<pg_sys::CoerceViaIO>()?;
+        let row = child!(text.arg)?.cast::<pg_sys::RowExpr>()?;
+        return Some((Sink::Result, children!(row.args)));
+    }
+    let comparison = children!(query.havingQual).first()?.as_op()?;
+    let call = argument(*children!(comparison.args).first()?)?;
+    let id = exchange_of(call, "exchange_add")?;
+    let call = call.as_func()?;
+    Some((Sink::Exchange(id), children!(call.args).split_off(1)))
+}
+
+/// The ID in an authorized call of one of the functions above.
+pub fn exchange_of(call: NodeRef, function: &str) -> Option<i64> {
+    let call = call.as_func().filter(|call| is_authorized(*call))?;
+    build::orochi_function_name(call.funcid).filter(|name| name == function)?;
+    let id = *children!(call.args).first()?;
+    id.constant_value()
+}
+
 /// A query that adds some outputs of another one to an exchange, and returns no row. Positions are counted from 0.
 pub fn producing(id: i64, query: &str, positions: &[usize]) -> String {
     // The query's own names for later outputs must not be confused with these.
-    let name = |position: usize| format!("orochi_output_{position}");
-    let declared = Vec::from_iter((0..=positions.iter().copied().max().unwrap_or(0)).map(name)).join(", ");
-    let used = Vec::from_iter(positions.iter().copied().map(name)).join(", ");
+    let declared = Vec::from_iter((0..=positions.iter().copied().max().unwrap_or(0)).map(output_name)).join(", ");
+    let used = Vec::from_iter(positions.iter().copied().map(output_name)).join(", ");
     format!("SELECT FROM ({query}) AS source ({declared}) HAVING count(orochi_internal.exchange_add({id}, {used})) < 0")
 }
 
@@ -63,6 +118,15 @@ pub fn consuming(id: &str, alias: &str, columns: &[NodeRef]) -> String {
     };
     let definitions = server::with_system_names(|| Vec::from_iter(columns.iter().zip(1..).map(define)));
     format!("orochi_internal.exchange_rows({id}) AS {alias} ({})", definitions.join(", "))
+}
+
+/// The columns of such an item, which has this range table index.
+pub fn consumed_columns(function: Ref<pg_sys::RangeTblFunction>, index: i32) -> Vec<NodeRef> {
+    let types = nodes!(function.funccoltypes).oids().into_iter().zip(nodes!(function.funccoltypmods).ints());
+    let columns = types.zip(nodes!(function.funccolcollations).oids()).zip(1..);
+    let as_column =
+        |(((kind, typmod), collation), number)| construct::var(index, number, kind, typmod, collation).node();
+    columns.map(as_column).collect()
 }
 
 /// The call in such an item.
@@ -87,13 +151,11 @@ impl Request {
             Self::Open(routing) => store::open(id, routing.clone())?,
             Self::Take => {
                 return Ok(store::find(id)?.borrow_mut().take()?.map(|(destination, batch)| {
-                    let mut text = format!("{} ", serde_json::json!((destination, batch.rows())));
-                    BASE64.encode_string(batch.0, &mut text);
-                    text
+                    format!("{} {}", serde_json::json!((destination, batch.rows())), batch.to_base64())
                 }));
             }
             Self::Put => {
-                let batch = Batch(BASE64.decode(batch).map_err(|_| malformed())?);
+                let batch = Batch::from_base64(batch.as_bytes())?;
                 store::find(id)?.borrow_mut().incoming.push(None, batch);
             }
             Self::Close => store::close(id),
@@ -109,7 +171,7 @@ pub(super) fn parse_taken(text: &str) -> Result<(Destination, u64, &str), Orochi
     Ok((destination, rows, batch))
 }
 
-pub(super) fn is_authorized(call: Ref<pg_sys::FuncExpr>) -> bool {
+fn is_authorized(call: Ref<pg_sys::FuncExpr>) -> bool {
     statement::is_deparsed(call.location)
 }
 
@@ -155,8 +217,8 @@ fn exchange_rows(exchange: i64, frame: Frame) {
     let mut decoder = RowDecoder::new(&Vec::from_iter(descriptor.attributes().iter().map(|column| column.atttypid)));
     let store = store::find(exchange).or_raise();
     let incoming = &mut store.borrow_mut().incoming;
-    incoming.rewind();
-    while let Some((_, batch)) = incoming.read().or_raise() {
+    let mut position = Position::default();
+    while let Some((_, batch)) = incoming.read(&mut position).or_raise() {
         check_for_interrupts();
         let _scratch = ScratchContext::enter();
         // SAFETY: the decoder was created for the descriptor, and the tuplestore copies the values.

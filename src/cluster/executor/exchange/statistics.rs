@@ -1,11 +1,12 @@
 //! A consumer plans its statement when the rows have arrived, so it knows their number and can sample them. Without a count of
 //! distinct values, PostgreSQL would avoid hashing them.
 
-use super::sql::is_authorized;
+use super::spool::Position;
+use super::sql::exchange_of;
 use super::store::{self, Store};
 use crate::pg::catalog::statistic::{self, Scalars, Subject, Summary};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::node::{NodeRef, Ref, build, child, children, items, set};
+use crate::pg::node::{NodeRef, Ref, child, items, set};
 use crate::pg::pg_sys::{self, Datum, Oid, RangeTblEntry};
 use pgrx::{Internal, pg_extern};
 use std::cell::RefCell;
@@ -20,9 +21,7 @@ const SAMPLE_ROWS: usize = 10_000;
 const PROPORTIONAL: f64 = 0.1;
 
 fn store_of(call: NodeRef) -> Option<Rc<RefCell<Store>>> {
-    let call = call.as_func().filter(|call| is_authorized(*call))?;
-    build::orochi_function_name(call.funcid).filter(|name| name == "exchange_rows")?;
-    store::find(children!(call.args).first()?.constant_value()?).ok()
+    store::find(exchange_of(call, "exchange_rows")?).ok()
 }
 
 #[pg_extern(sql = false)]
@@ -69,9 +68,9 @@ pub unsafe extern "C-unwind" fn describe_column(
 
 fn sample(store: &mut Store, column: usize, columns: usize) -> Result<Scalars, OrochiError> {
     let (mut hashes, mut rows, mut nulls) = (HashSet::new(), 0, 0u32);
-    store.incoming.rewind();
+    let mut position = Position::default();
     while rows < SAMPLE_ROWS
-        && let Some((_, batch)) = store.incoming.read()?
+        && let Some((_, batch)) = store.incoming.read(&mut position)?
     {
         for value in batch.values().skip(column).step_by(columns).take(SAMPLE_ROWS - rows) {
             hashes.extend(value.map(|value| BuildHasherDefault::<DefaultHasher>::new().hash_one(value)));

@@ -4,7 +4,7 @@
 
 use super::batch::{Batch, RowEncoder};
 use super::routing::{Partitioner, Routing};
-use super::spool::{Destination, Spool};
+use super::spool::{Destination, Position, Spool};
 use crate::cluster::metadata::map::{self, NodeId};
 use crate::pg::catalog::statistic::Scalars;
 use crate::pg::error::OrochiError;
@@ -42,6 +42,8 @@ pub struct Store {
     /// Sorted by destination.
     filling: Vec<(Destination, Batch)>,
     outgoing: Spool,
+    /// The outgoing batches that have been taken.
+    taken: Position,
     pub incoming: Spool,
     /// Of the incoming rows, by attribute number.
     pub statistics: BTreeMap<i16, Scalars>,
@@ -70,6 +72,7 @@ pub fn open(id: i64, routing: Routing) -> Result<(), OrochiError> {
         batch_size,
         filling,
         outgoing,
+        taken: Position::default(),
         incoming,
         statistics: BTreeMap::new(),
     };
@@ -146,7 +149,7 @@ impl Store {
         {
             self.complete(destination, batch);
         }
-        let next = self.outgoing.read()?;
+        let next = self.outgoing.read(&mut self.taken)?;
         if next.is_none() {
             self.outgoing.clear();
         }

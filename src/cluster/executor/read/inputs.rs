@@ -82,15 +82,17 @@ impl Inputs {
         &mut self,
         fetcher: &mut Fetcher,
         scan: CustomNode,
+        top: ExecNode,
         exchange: &mut Exchange,
     ) -> Result<bool, OrochiError> {
-        let (Some(positions), Some(map)) = (output_positions(&fetcher.query, scan), map::current()?) else {
+        let (Some(positions), Some(map)) = (output_positions(&fetcher.query, top), map::current()?) else {
             return Ok(false);
         };
         let template = exchange::sql::producing(exchange.id, &fetcher.query.template, &positions);
         let query = RemoteQuery {
             template,
             columns: Vec::new(),
+            batch_types: Vec::new(),
             includes_coordinator: true,
             is_cached: false,
             ..fetcher.query.clone()
@@ -126,8 +128,10 @@ fn with_query<R>(fetcher: &mut Fetcher, query: RemoteQuery, run: impl FnOnce(&mu
 }
 
 /// The result column of the remote query for each output of its scan. `None` if the scan does more than return them.
-fn output_positions(query: &RemoteQuery, scan: CustomNode) -> Option<Vec<usize>> {
-    let plan = scan.base().plan();
+///
+/// `top` is the scan, or the DecodeBatches above it.
+fn output_positions(query: &RemoteQuery, top: ExecNode) -> Option<Vec<usize>> {
+    let plan = top.plan();
     let is_plain = plan.qual.is_null()
         && plan.plan_rows >= MIN_REMOTE_ROWS
         && query.locking.is_none()
@@ -135,7 +139,10 @@ fn output_positions(query: &RemoteQuery, scan: CustomNode) -> Option<Vec<usize>>
         && query.columns.iter().all(|(_, format)| *format == ColumnFormat::Value);
     let positions = items!(plan.targetlist, TargetEntry).map(|output| {
         let column = output.value().as_var()?;
-        query.columns.iter().position(|(number, _)| *number == column.varattno)
+        match query.batch_types.is_empty() {
+            true => query.columns.iter().position(|(number, _)| *number == column.varattno),
+            false => usize::try_from(column.varattno - 1).ok(),
+        }
     });
     positions
         .collect::<Option<Vec<_>>>()

@@ -18,7 +18,7 @@ use super::remote_explain::{property, show};
 use super::remote_row;
 use super::rows::RowBuffer;
 use crate::ann::sys::restart::{self, Progress};
-use crate::cluster::executor::exchange::Exchange;
+use crate::cluster::executor::exchange::{Exchange, decode};
 use crate::cluster::executor::remote_query::{Locking, executor_parameters};
 use crate::cluster::metadata::map;
 use crate::cluster::transport::SessionState;
@@ -158,12 +158,14 @@ extern "C-unwind" fn refuse_recheck() {
 
 /// A [`crate::cluster::executor::exchange::RemoteProducer`].
 pub fn produce(node: Ref<PlanState>, exchange: &mut Exchange) -> Result<bool, OrochiError> {
+    let top = ExecNode::from(node);
+    let node = decode::child_of_node(top).unwrap_or(top);
     // SAFETY: the methods prove a DistributedScan. Only its consumer runs it, so there is no other reference to its state.
     let (State { fetcher, inputs, .. }, scan) = unsafe {
         let Some(scan) = custom_node::with_methods(node.raw(), &raw const EXEC_METHODS.0) else { return Ok(false) };
         (state(scan), CustomNode::of(scan))
     };
-    inputs.produce(fetcher, scan, exchange)
+    inputs.produce(fetcher, scan, top, exchange)
 }
 
 /// The scan of a table at or below `node`, if the other nodes limit its rows.

@@ -2,19 +2,21 @@
 //! aggregates and the coordinator combines them, as a parallel query's leader does. If that leaves the coordinator many rows, nodes
 //! repartition them first. SELECT DISTINCT is a grouping without aggregates.
 
-use super::combine_distinct::{self, without_distinct};
+use super::batch_transfer::Transfer;
 use super::exchange_aggregate::{Key, Repartition};
-use super::path::{self, Scan, ScanPath};
+use super::path::{self, Chosen, Scan, ScanPath};
 use super::predicate_pushdown::Deparser;
 use super::relation::{Annotation, KeyColumn, KeyGrouping, ShippedRel};
 use super::select::{self, Select};
+use super::two_stage::TwoStages;
 use super::{estimate, join_inputs, limit_pushdown, partial_aggregates};
+use crate::cluster::executor::read::combine_aggregates;
 use crate::cluster::executor::remote_query::{ColumnFormat, RemoteQuery};
-use crate::execution::batch_path::batch_cost;
 use crate::execution::vector_aggregate::all_depend;
+use crate::execution::vector_aggregate::planning::custom_aggregation;
 use crate::pg::OidExt;
 use crate::pg::catalog::{statistic, types};
-use crate::pg::node::{NodeList, NodeRef, Planner, PlannerRel, Ref, View, children, copy_with, field, nodes};
+use crate::pg::node::{Nil, NodeList, NodeRef, Planner, PlannerRel, Ref, View, children, copy_with, field, nodes};
 use crate::pg::pg_sys::{AggSplit, Cost, Path, PathTarget, SortGroupClause, UpperRelationKind};
 use std::rc::Rc;
 
@@ -100,23 +102,33 @@ impl Aggregation {
             return self.output.add_path(path);
         }
         let distinct_keys = common_distinct_keys(&inputs.calls);
-        let partial = self.partial_groups(&inputs, self.distribution_column(&distinct_keys).is_some());
+        let is_disjoint = self.distribution_column(&distinct_keys).is_some();
+        let partial = self.partial_groups(&inputs, is_disjoint);
+        let stages = self.two_stages(&inputs).filter(|_| partial.is_some());
+        let batched = stages.as_ref().and_then(|stages| self.batched_groups(&inputs, stages));
         let repartitioned = match partial {
             // PostgreSQL assumes as many days as there are timestamps, unless the expression has statistics.
             Some(_) => {
                 let mut known = self.key_values();
                 known.retain(|key| statistic::exist_for(self.root, *key));
-                self.repartitioned_paths(&inputs, &[], self.partial_rows(&known))
+                self.repartitioned_paths(&inputs, &[], self.partial_rows(&known), stages)
             }
-            None => self.repartitioned_paths(&inputs, &distinct_keys, self.input.rel.rows),
+            None => self.repartitioned_paths(&inputs, &distinct_keys, self.input.rel.rows, None),
         };
-        partial.into_iter().chain(repartitioned).for_each(|path| self.output.add_path(path));
+        batched.or(partial).into_iter().chain(repartitioned).for_each(|path| self.output.add_path(path));
     }
 
     /// By a key of the groups, and by one of `distinct_keys`. Without them, the coordinator gets `fetched` rows.
-    fn repartitioned_paths(&self, inputs: &AggregateInputs, distinct_keys: &[Key], fetched: f64) -> Vec<Ref<Path>> {
+    /// With `stages`, these are partial groups, and nodes may send each other those instead of their rows.
+    fn repartitioned_paths(
+        &self,
+        inputs: &AggregateInputs,
+        distinct_keys: &[Key],
+        fetched: f64,
+        stages: Option<TwoStages>,
+    ) -> Vec<Ref<Path>> {
         let keys = [self.key_values(), inputs.columns.clone()].concat();
-        let Some(repartition) = Repartition::new(self.root, &self.input, &keys, &inputs.calls, fetched) else {
+        let Some(repartition) = Repartition::new(self.root, &self.input, &keys, &inputs.calls, fetched, stages) else {
             return Vec::new();
         };
         let by = |keys: &[Key]| {
@@ -143,9 +155,7 @@ impl Aggregation {
 
     /// On one node.
     fn cost(&self) -> Cost {
-        let ShippedRel { rel, local, .. } = *self.input;
-        let costs = local.paths().into_iter().chain(local.partial_paths()).map(batch_cost);
-        costs.min_by(f64::total_cmp).unwrap_or(0.0) + estimate::operator_cost(rel.rows * self.fraction())
+        self.input.local_batch_cost() + estimate::operator_cost(self.input.rel.rows * self.fraction())
     }
 
     /// The groups of all nodes together.
@@ -181,7 +191,9 @@ impl Aggregation {
             fraction if fraction > 0.0 && is_limited() => rows * fraction,
             _ => rows,
         };
-        let groups = self.scan(root.target(outputs.into_iter().map(|output| (output, 0))), rows, fetched, query);
+        let columns = root.target(outputs.into_iter().map(|output| (output, 0)));
+        let batched = self.transfer(columns, rows, fetched).path(self.planner_of(query.clone()));
+        let groups = batched.unwrap_or_else(|| self.scan(columns, rows, fetched, query));
         Some(root.projection(output, groups, target))
     }
 
@@ -220,8 +232,61 @@ impl Aggregation {
         let outputs = [values, columns, self.required_inputs(&[])?.calls].concat();
         let combined = root.target(outputs.iter().map(|output| (without_distinct(*output), 0)));
         let declared = root.target(outputs.into_iter().map(|output| (output, 0)));
-        let path = combine_distinct::path(output, finalize(copy_with!(output, reltarget = combined)), declared);
+        let path = combine_aggregates::path(output, finalize(copy_with!(output, reltarget = combined)), declared);
         Some(root.projection(output, path, self.target))
+    }
+
+    /// `None` for SELECT DISTINCT, and unless the calls have two stages.
+    fn two_stages(&self, inputs: &AggregateInputs) -> Option<TwoStages> {
+        let has_keys = self.keys.iter().any(|key| key.value.has_columns());
+        let is_grouping = self.output.is_upper() && self.target == self.output.target();
+        (has_keys && is_grouping && all_depend(self.root, &inputs.columns)).then(|| TwoStages::of(&inputs.calls))?
+    }
+
+    /// Like [`Self::partial_groups`], but the groups arrive in batches, and VectorAggregate combines them.
+    fn batched_groups(&self, inputs: &AggregateInputs, stages: &TwoStages) -> Option<Ref<Path>> {
+        let Self { root, output, .. } = *self;
+        let keys = [self.key_values(), inputs.columns.clone()].concat();
+        let sent = [keys.clone(), stages.partials.clone()].concat();
+        let rows = self.partial_rows(&self.key_values());
+        let transfer = self.transfer(root.target(sent.iter().map(|column| (*column, 0))), rows, rows);
+        if !transfer.is_possible() {
+            return None;
+        }
+        let mut select = Select::new(root, &self.input);
+        let items = select.deparser.deparse_outputs(&sent)?;
+        let items = items.into_iter().map(|item| (item, ColumnFormat::Value)).collect();
+        let query = select.finish(items, &select::group_by(1..=keys.len()))?;
+        let partial = transfer.path(self.planner_of(query))?;
+
+        let outputs = [keys, self.required_inputs(&[])?.calls].concat();
+        let combined = root.target(outputs.iter().map(|output| (stages.combine(*output), 0)));
+        let having = NodeList::of(self.having.iter().map(|condition| stages.combine(*condition)));
+        let groups = custom_aggregation(root, output, partial, combined, having)?;
+        let declared = root.target(outputs.into_iter().map(|output| (output, 0)));
+        Some(root.projection(output, combine_aggregates::path(output, groups, declared), self.target))
+    }
+
+    fn transfer(&self, target: Ref<PathTarget>, rows: f64, sent: f64) -> Transfer<'_> {
+        let cost = self.cost() + self.input.exchange_cost();
+        Transfer {
+            root: self.root,
+            rel: self.output,
+            input: &self.input,
+            target,
+            rows: rows.round().max(1.0),
+            sent,
+            cost,
+        }
+    }
+
+    /// Completes the plan of a scan that sends `query`.
+    fn planner_of(&self, query: RemoteQuery) -> impl Fn(Chosen) -> Scan + 'static {
+        let input = self.input.clone();
+        move |chosen| {
+            input.keep_privilege_checks();
+            Scan { query: query.clone(), columns: Some(chosen.outputs), filter: Vec::new() }
+        }
     }
 
     /// Those of the output and of `more`. `None` if nodes cannot provide them.
@@ -264,9 +329,15 @@ impl Aggregation {
             cost = field!(rel.cheapest_total_path).map_or(cost, |all_rows| cost.min(all_rows.total_cost * 0.95));
         }
         let path = ScanPath { target, rows, ..ScanPath::new(self.output, None) }.with_blocking_cost(cost);
-        path.build_with_inputs(input.input_paths(), move |chosen| {
-            input.keep_privilege_checks();
-            Scan { query: query.clone(), columns: Some(chosen.outputs), filter: Vec::new() }
-        })
+        path.build_with_inputs(input.input_paths(), self.planner_of(query))
+    }
+}
+
+/// A copy for PostgreSQL's Finalize Aggregate, which accepts no DISTINCT. The states of `count(DISTINCT x)` combine like those of
+/// `count(x)` if each value of `x` is on only one node. The calls keep their numbers, so they differ from the query's other calls.
+fn without_distinct(expression: NodeRef) -> NodeRef {
+    match expression.as_aggref() {
+        Some(call) => copy_with!(call, aggdistinct = Nil).node(),
+        None => expression.map_children(&mut without_distinct),
     }
 }

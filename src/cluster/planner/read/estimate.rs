@@ -24,9 +24,18 @@ pub fn transfer_cost(rows: f64) -> Cost {
     rows * 10.0 * costs::cpu_tuple_cost()
 }
 
+/// The same in encoded batches, which also hold the coordinator's own rows. Wide rows cost more, but less than as text.
+pub fn batch_transfer_cost(rows: f64, width: i32) -> Cost {
+    encoding_cost(rows, width).min(transfer_cost(rows) / 2.0)
+}
+
+fn encoding_cost(rows: f64, width: i32) -> Cost {
+    2.0 * tuple_cost(rows) * width_factor(width)
+}
+
 /// Delivering so many rows to nodes in batches, and planning a query for them there.
 pub fn exchange_cost(rows: f64, width: i32) -> Cost {
-    3.0 * fan_out_cost() + 2.0 * tuple_cost(rows) * width_factor(width)
+    3.0 * fan_out_cost() + encoding_cost(rows, width)
 }
 
 /// The same for all nodes at once, of which the busiest gets this share of the rows and reads them. The coordinator relays the batches.

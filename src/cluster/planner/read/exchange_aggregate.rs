@@ -1,10 +1,11 @@
 //! Repartitions the input of an aggregation, so that rows with the same value of a key are on one node.
 //!
-//! Producers evaluate the keys and the arguments of the aggregates. Consumers then aggregate as if the key were a distribution column.
+//! Producers aggregate their own rows if that leaves fewer, and otherwise evaluate the keys and the arguments. Consumers then aggregate as if the key were a distribution column.
 
 use super::path::{Scan, ScanPath};
 use super::relation::{Input, Sharding, ShippedRel, Source};
-use super::select::Select;
+use super::select::{self, Select};
+use super::two_stage::TwoStages;
 use super::{deduplication, estimate, exchange_join, join_inputs};
 use crate::cluster::executor::exchange;
 use crate::cluster::executor::remote_query::{ColumnFormat, RemoteQuery};
@@ -14,6 +15,9 @@ use crate::pg::node::{
 };
 use crate::pg::pg_sys::{NodeTag, Oid};
 use std::rc::Rc;
+
+/// Producers aggregate if their rows outnumber their groups by this factor.
+const MIN_REDUCTION: f64 = 1.25;
 
 /// An expression of GROUP BY or DISTINCT.
 #[derive(Clone, Copy)]
@@ -41,6 +45,8 @@ pub struct Repartition {
     columns: Vec<NodeRef>,
     /// The rows that the coordinator would get otherwise, before nodes remove duplicates.
     fetched: f64,
+    /// Set if producers send partial aggregates. Then the keys come first, and there are `fetched` rows.
+    stages: Option<TwoStages>,
 }
 
 impl Repartition {
@@ -51,18 +57,25 @@ impl Repartition {
         keys: &[NodeRef],
         calls: &[NodeRef],
         fetched: f64,
+        stages: Option<TwoStages>,
     ) -> Option<Self> {
         if estimate::transfer_cost(fetched) < estimate::exchange_cost(0.0, 0) {
             return None;
         }
         // A query that prunes shards must not depend on the other nodes.
         let reads_all_nodes = input.sharding.as_ref()?.key_filter.is_none() && input.node_count() > 1.0;
-        if !reads_all_nodes || input.has_spurious_nulls || !exchange_join::is_allowed(root) {
+        let stages = stages.filter(|_| input.has_spurious_nulls || fetched * MIN_REDUCTION <= input.rel.rows);
+        // Spurious rows add nothing to a partial aggregate.
+        let has_spurious_rows = input.has_spurious_nulls && stages.is_none();
+        if !reads_all_nodes || has_spurious_rows || !exchange_join::is_allowed(root) {
             return None;
         }
-        let columns = sent_columns(keys, calls);
+        let columns = match &stages {
+            Some(stages) => [sent_columns(keys, &[]), stages.partials.clone()].concat(),
+            None => sent_columns(keys, calls),
+        };
         (columns.len() <= exchange::sql::MAX_COLUMNS && columns.iter().copied().all(exchange::is_supported))
-            .then(|| Self { root, input: input.clone(), columns, fetched })
+            .then(|| Self { root, input: input.clone(), columns, fetched, stages })
     }
 
     /// The input, partitioned by the candidate with the most values. `None` unless that is cheaper than fetching the rows.
@@ -74,7 +87,12 @@ impl Repartition {
             Some((root.group_count(&[key.value], rel.rows), position))
         });
         let (values, position) = usable.max_by(|one, other| one.0.total_cmp(&other.0))?;
-        let rows = deduplication::distinct_rows(root, rel, columns).map_or(rel.rows, |rows| rel.rows.min(rows * nodes));
+        let rows = match self.stages {
+            Some(_) => self.fetched,
+            None => {
+                deduplication::distinct_rows(root, rel, columns).map_or(rel.rows, |rows| rel.rows.min(rows * nodes))
+            }
+        };
         let target = root.target(columns.iter().map(|column| (*column, 0)));
         // Of the busiest consumer. Few values are spread unevenly.
         let share = (1.0 + (nodes - 1.0) / values.sqrt()) / nodes;
@@ -82,7 +100,8 @@ impl Repartition {
         if delivery >= estimate::transfer_cost(self.fetched.min(rows) * (1.0 - 1.0 / nodes)) {
             return None;
         }
-        let cost = input.local_cost() + input.exchange_cost() + estimate::fan_out_cost();
+        let grouping = if self.stages.is_some() { estimate::operator_cost(rel.rows / nodes) } else { 0.0 };
+        let cost = input.local_batch_cost() + grouping + input.exchange_cost() + estimate::fan_out_cost();
         let (query, source) = (self.producer_query()?, input.clone());
         let path = ScanPath { target, rows, ..ScanPath::new(output, None) }.with_blocking_cost(cost);
         let path = path.build_with_inputs(input.input_paths(), move |chosen| {
@@ -94,6 +113,7 @@ impl Repartition {
             index: input.tables.iter().next()?,
             path,
             columns: columns.clone(),
+            stages: self.stages.clone(),
             key: Some(position),
             cost: cost + delivery,
         });
@@ -101,6 +121,7 @@ impl Repartition {
             local: join_inputs::estimated(rel, rel.rows * share, 0.0),
             sharding: Some(Sharding { keys: Vec::new(), ..input.sharding.clone()? }),
             has_policies: false,
+            has_spurious_nulls: false,
             visible: input.tables,
             source: Source::Exchange(sent.clone()),
             filters: Vec::new(),
@@ -112,7 +133,10 @@ impl Repartition {
     fn producer_query(&self) -> Option<RemoteQuery> {
         let mut select = Select::new(self.root, &self.input);
         let outputs = select.deparser.deparse_outputs(&self.columns)?;
-        let tail = deduplication::clause(self.root, self.input.rel, &self.columns).unwrap_or_default();
+        let tail = match &self.stages {
+            Some(stages) => select::group_by(1..=self.columns.len() - stages.partials.len()),
+            None => deduplication::clause(self.root, self.input.rel, &self.columns).unwrap_or_default(),
+        };
         let query = select.finish(outputs.into_iter().map(|output| (output, ColumnFormat::Value)).collect(), &tail)?;
         Some(RemoteQuery { includes_coordinator: true, ..query })
     }
@@ -163,5 +187,5 @@ pub fn lift(subquery: PlannerRel, input: &Input) -> Option<Input> {
         path.total_cost = rows.total_cost,
         subpath = rows
     );
-    Some(Input { tables: Relids::default(), path: scan.node().cast()?, columns: Vec::new(), ..*input })
+    Some(Input { tables: Relids::default(), path: scan.node().cast()?, columns: Vec::new(), stages: None, ..*input })
 }

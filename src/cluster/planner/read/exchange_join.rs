@@ -4,7 +4,7 @@
 //! table. Once repartitioned, it behaves like a co-located one. So the rules of join pushdown decide what is correct, and further joins
 //! and aggregates are pushed down as usual.
 
-use super::join_pushdown::Join;
+use super::join_pushdown::{self, Join};
 use super::path::{self, ScanPath};
 use super::predicate_pushdown::Deparser;
 use super::relation::{self, Annotation, Input, KeyColumn, Sharding, ShippedRel, Source};
@@ -51,7 +51,8 @@ pub fn add_path(join: Join, rels: [PlannerRel; 2], shipped: &[Option<Rc<ShippedR
     let found = Rc::new(found);
     Annotation::Shipped(found.clone()).attach(output);
     let total = cost(&found) + estimate::fan_out_cost() + result_cost(root, &found);
-    join.offer(ScanPath::new(output, None).with_blocking_cost(total), found, true, None);
+    join.offer(ScanPath::new(output, None).with_blocking_cost(total), found.clone(), true, None);
+    join_pushdown::offer_batches(root, output, &found);
 }
 
 /// Whether a query level may use exchanges.
@@ -136,7 +137,9 @@ struct Movable {
 impl Movable {
     fn of(rel: PlannerRel) -> Option<Self> {
         let cost = |path: &Ref<Path>| match ShippedRel::of(rel).filter(|_| path::is_distributed(*path)) {
-            Some(shipped) if path.pathkeys.is_null() => path.total_cost.min(cost(&shipped) + estimate::fan_out_cost()),
+            Some(shipped) if path.pathkeys.is_null() => {
+                path.total_cost.min(shipped.local_batch_cost() + shipped.exchange_cost() + estimate::fan_out_cost())
+            }
             _ => path.total_cost,
         };
         let path = field!(rel.cheapest_total_path).filter(|path| path.param_info.is_null() && !rel.is_dummy())?;
@@ -161,6 +164,7 @@ impl Movable {
             index: relids!(rel.relids).iter().next().unwrap_or(0),
             path,
             columns: self.columns.iter().map(|column| column.node()).collect(),
+            stages: None,
             key: key.and_then(|key| self.position(&key)),
             cost: self.cost + estimate::exchange_cost(rows_per_node * nodes, rel.target().width),
         });

@@ -2,6 +2,7 @@
 //!
 //! PostgreSQL also plans the join of the coordinator's shards. That path gives the cost, and is the child plan where the local rows may be enough.
 
+use super::batch_transfer::Transfer;
 use super::path::{self, Chosen, Scan, ScanPath};
 use super::predicate_pushdown::Deparser;
 use super::relation::{self, Annotation, Filter, KeyColumn, Sharding, ShippedRel, Source};
@@ -71,6 +72,7 @@ impl Join {
         let is_kept = |path: &Ref<Path>| !is_lookup_loop(*path) && !sorted_scan::is_joined_in(*path);
         output.set_paths(output.paths().into_iter().filter(is_kept), output.partial_paths());
         self.offer(path, join.clone(), includes_coordinator, None);
+        offer_batches(root, output, &join);
         sorted.into_iter().for_each(|(path, order)| self.offer(path, join.clone(), true, Some(order)));
     }
 
@@ -240,6 +242,34 @@ impl Join {
         }
         Some(candidate)
     }
+}
+
+/// Adds the path that fetches all rows of a table or join in batches.
+pub(super) fn offer_batches(root: Planner, rel: PlannerRel, shipped: &Rc<ShippedRel>) {
+    if let Some(path) = batch_path(root, rel, shipped) {
+        rel.add_path(path);
+    }
+}
+
+pub(super) fn batch_path(root: Planner, rel: PlannerRel, shipped: &Rc<ShippedRel>) -> Option<Ref<Path>> {
+    let columns = rel.target().expressions();
+    let is_column = |value: &NodeRef| value.as_var().is_some_and(|column| column.varattno > 0);
+    let is_limited = || limit_pushdown::of_rows(root, rel, &mut Deparser::of(root, shipped)).is_some();
+    if limit_pushdown::may_stop_early(root) || !columns.iter().all(is_column) || is_limited() {
+        return None;
+    }
+    let distinct = deduplication::distinct_rows(root, rel, &columns);
+    let sent = distinct.map_or(rel.rows, |rows| rel.rows.min(rows * shipped.node_count()));
+    let cost = shipped.local_batch_cost() + shipped.exchange_cost();
+    let transfer = Transfer { root, rel, input: shipped, target: rel.target(), rows: rel.rows, sent, cost };
+    let shipped = shipped.clone();
+    transfer.path(move |chosen| {
+        let query = remote_query(&chosen, &shipped, None).unwrap_or_else(|| {
+            OrochiError::Internal("could not deparse a relation that is sent in batches".into()).raise()
+        });
+        shipped.keep_privilege_checks();
+        Scan { query, columns: Some(chosen.outputs), filter: Vec::new() }
+    })
 }
 
 /// Whether the query makes two keys equal through a third column or a constant, by operators that agree with their hash.

@@ -1,6 +1,7 @@
 //! The path and the plan node of a DistributedScan.
 
 use super::estimate;
+use crate::cluster::executor::exchange::decode;
 use crate::cluster::executor::read::scan;
 use crate::cluster::executor::remote_query::RemoteQuery;
 use crate::cluster::transaction::snapshot;
@@ -101,14 +102,15 @@ impl ScanPath {
     }
 }
 
-/// Whether a path is a DistributedScan, possibly below a projection or a cache.
+/// Whether a path is a DistributedScan, possibly below a projection, a cache or a DecodeBatches.
 pub fn is_distributed(path: Ref<Path>) -> bool {
     let below = match path.view() {
         PathView::ProjectionPath(path) => field!(path.subpath),
         PathView::MemoizePath(path) => field!(path.subpath),
         _ => None,
     };
-    below.unwrap_or(path).as_custom(&METHODS.0).is_some()
+    let path = below.unwrap_or(path);
+    decode::child_of_path(path).unwrap_or(path).as_custom(&METHODS.0).is_some()
 }
 
 #[pgrx::pg_guard]

@@ -103,6 +103,8 @@ impl Deparser {
             return None;
         }
         let mut is_complete = true;
+        let stages = self.inputs.iter().find_map(|input| input.stages.as_ref());
+        let expression = stages.map_or(expression, |stages| stages.combine(expression));
         let expression =
             if self.inputs.is_empty() { expression } else { self.over_inputs(expression, &mut is_complete) };
         let mut parameters = std::mem::take(&mut self.parameters);

@@ -1,8 +1,10 @@
 //! Planner state of a shippable relation, which every node can compute from its own shards.
 
+use super::two_stage::TwoStages;
 use crate::cluster::executor::remote_query::ExchangeInput;
 use crate::cluster::metadata::map;
 use crate::cluster::metadata::shard_pruning::{DistributionKey, KeyFilter, Shards};
+use crate::execution::batch_path::batch_cost;
 use crate::pg::memory::{Context, ContextOwned, stack};
 use crate::pg::node::{NodeRef, Planner, PlannerRel, Ref, Relids, relids};
 use crate::pg::pg_sys::{Cost, Oid, Path};
@@ -41,6 +43,8 @@ pub struct Input {
     pub path: Ref<Path>,
     /// The outputs of the path.
     pub columns: Vec<NodeRef>,
+    /// Set if its rows are partial aggregates.
+    pub stages: Option<TwoStages>,
     /// The position of the column by which it is repartitioned; `None` if it is broadcast.
     pub key: Option<usize>,
     /// Of computing and delivering the rows.
@@ -189,6 +193,13 @@ impl ShippedRel {
     pub fn local_cost(&self) -> Cost {
         let paths = self.local.paths().into_iter().filter(|path| path.param_info.is_null());
         paths.map(|path| path.total_cost).min_by(f64::total_cmp).unwrap_or(0.0)
+    }
+
+    /// The same if a vectorized node reads the rows.
+    pub fn local_batch_cost(&self) -> Cost {
+        let paths = self.local.paths().into_iter().chain(self.local.partial_paths());
+        let paths = paths.filter(|path| path.param_info.is_null());
+        paths.map(batch_cost).min_by(f64::total_cmp).unwrap_or(0.0)
     }
 
     pub fn exchange_cost(&self) -> Cost {

@@ -5,7 +5,8 @@ use super::predicate_pushdown::Deparser;
 use super::relation::{self, Annotation, KeyColumn, Sharding, ShippedRel};
 use super::sorted_scan::{self, Order};
 use super::{
-    bulk_fetch, deduplication, estimate, join_inputs, limit_pushdown, row_locks, select, table_scope, unsharded_scan,
+    bulk_fetch, deduplication, estimate, join_inputs, join_pushdown, limit_pushdown, row_locks, select, table_scope,
+    unsharded_scan,
 };
 use crate::cluster::executor::remote_query::{ColumnFormat, Locking, RemoteQuery, RowFetch, locking_clause};
 use crate::cluster::executor::row_location::has_row_locations;
@@ -96,6 +97,9 @@ pub fn set_paths(root: Planner, rel: PlannerRel) {
         .filter_map(|local| table.lookup_path(local, local_shards, scale));
     rel.set_paths(scans.into_iter().chain(lookups), []);
     rel.forbid_parallelism();
+    if let Some(shipped) = ShippedRel::of(rel).filter(|_| rel.is_base() && !table.is_unsharded()) {
+        join_pushdown::offer_batches(root, rel, &shipped);
+    }
     hide_partitioning(root, rel, key_filter.is_some_and(|filter| may_fail_early(root, filter.value)));
 }
 
