@@ -221,6 +221,8 @@ def test_nodes_on_one_host_share_its_cpus(pair):
     ok(pair[1], f"{PARALLEL}; SET max_parallel_workers_per_gather = 1")
     for processors, is_parallel in (2, True), (0, cpus // 3 > 1):
         ok(pair[1], f"SET orochi.processors = {processors}")
-        assert ("Parallel Custom Scan" in plan(pair[1], "SELECT max(price) FROM sales WHERE units > 1", "ANALYZE")) == is_parallel
+        # Nodes cache the plan of each text.
+        text = plan(pair[1], f"SELECT max(price + {processors}) FROM sales", "ANALYZE, VERBOSE")
+        assert ("Parallel Custom Scan" in text) == is_parallel, text
     # The coordinator's own statement has all CPUs.
     assert ("Parallel Custom Scan" in plan(pair[1], "SELECT max(name) FROM buyers WHERE region > 1")) == (cpus > 1)
