@@ -15,6 +15,7 @@
 //! | [`transport`] | The coordinator's connections to other nodes |
 //! | [`participant`] | The backend at the far end of such a connection |
 //! | [`moves`] | Shard moves, splits and the rebalancer |
+//! | [`load`] | Statistics of statements, shards and tenants |
 //! | [`membership`] | Raft; adding, removing and readmitting nodes |
 //! | [`failover`] | Standbys, promotion and fencing |
 //! | [`health`] | `orochi.health()` across all servers |
@@ -30,6 +31,7 @@ pub mod ddl;
 pub mod executor;
 pub mod failover;
 mod health;
+pub mod load;
 pub mod membership;
 pub mod metadata;
 pub mod moves;
@@ -58,6 +60,7 @@ pub fn init() {
     planner::register();
     write::register();
     ddl::register();
+    load::register();
     moves::register();
     membership::register();
     health::register();

@@ -30,7 +30,7 @@ mod expression;
 pub mod field_pushdown;
 pub mod jit;
 mod memory;
-mod node_map;
+pub mod node_map;
 pub mod packed_scan;
 pub mod ranks;
 mod records;

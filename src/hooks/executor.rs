@@ -3,6 +3,7 @@
 use super::{PREVIOUS, query_counters};
 use crate::cluster::executor::read::remote_explain as analyzed;
 use crate::cluster::executor::write;
+use crate::cluster::load::tracking;
 use crate::cluster::sys::inherited;
 use crate::cluster::transaction::snapshot::release;
 use crate::cluster::{self, participant};
@@ -157,19 +158,27 @@ pub unsafe extern "C-unwind" fn executor_run(
     let next = PREVIOUS.get().and_then(|p| p.executor_run).unwrap_or(unguarded::standard_ExecutorRun);
     // SAFETY: ExecutorRun passes a started query, and `next` gets the arguments unchanged. This frame owns nothing.
     unsafe {
+        let measurement = if query_counters::is_active() { tracking::before_run(Ref::of(query)) } else { None };
         #[cfg(feature = "pg18")]
         run_stage(query, move || next(query, direction, count));
         #[cfg(not(feature = "pg18"))]
         run_stage(query, move || next(query, direction, count, once));
+        if let Some(measurement) = &measurement {
+            tracking::record(Ref::of(query), measurement);
+        }
     }
 }
 
 pub unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
     // SAFETY: ExecutorFinish passes a started query, whose state lives until ExecutorEnd. This frame owns nothing.
     unsafe {
+        let measurement = if query_counters::is_active() { tracking::before_finish(Ref::of(query)) } else { None };
         run_stage(query, move || finish_query(query));
+        if let Some(measurement) = &measurement {
+            tracking::record(Ref::of(query), measurement);
+        }
         if query_counters::is_active() {
-            query_counters::count_shards(query);
+            query_counters::count_shards(Ref::of(query));
         }
     }
 }

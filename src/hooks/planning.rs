@@ -9,6 +9,7 @@ use super::PREVIOUS;
 use crate::clients;
 use crate::cluster::ddl::shard_hiding::introspection;
 use crate::cluster::executor::write;
+use crate::cluster::load::{self, key::PlannedKey};
 use crate::cluster::metadata::{map, placement};
 use crate::cluster::participant::{self, guards};
 use crate::cluster::planner::router::{self, Routing, literal_plans};
@@ -129,10 +130,16 @@ impl Call {
             if participant::is_active() {
                 timestamps::restore();
             }
-            let routing = router::choose(query, text, options, parameters);
+            let mut planned_key = PlannedKey::NONE;
+            let routing = router::choose(query, text, options, parameters, &mut planned_key);
             let key = routing.key().filter(|_| !participant::is_active());
             let cached = key.map(|key| literal_plans::plan(self.query(), text, options, parameters, key, plan_routed));
-            cached.filter(|plan| !plan.is_null()).unwrap_or_else(|| self.bind(routing))
+            if let Some(plan) = cached.filter(|plan| !plan.is_null()) {
+                return plan;
+            }
+            let plan = self.bind(routing);
+            self.run_if(planned_key.is_known(), || load::key::attach(Ref::of(plan), &planned_key));
+            plan
         }
     }
 

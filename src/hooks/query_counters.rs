@@ -3,10 +3,9 @@
 use crate::cluster::metadata::placement;
 use crate::cluster::participant;
 use crate::monitor::counters::{self, Counter};
-use crate::pg::compat::pointers;
 use crate::pg::memory::reserve;
 use crate::pg::node::Ref;
-use crate::pg::pg_sys::{Oid, QueryDesc, ResultRelInfo};
+use crate::pg::pg_sys::{Oid, QueryDesc};
 use crate::pg::server::{self, process};
 use crate::pg::transaction::callbacks::{self, Event, SubEvent};
 use crate::pg::transaction::ids::SubXid;
@@ -97,25 +96,18 @@ unsafe extern "C-unwind" fn enter(query: *mut QueryDesc) -> bool {
     EXECUTING_AT.get().is_some()
 }
 
-/// The executor opens only the partitions that pruning has left, and those that it routes rows to.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn count_shards(query: *mut QueryDesc) {
-    // SAFETY: `es_relations` has an element for each range table entry. Relations stay open until ExecutorEnd.
-    unsafe {
-        if !is_distributed(Ref::of(query)) {
-            return;
+pub extern "C-unwind" fn count_shards(query: Ref<QueryDesc>) {
+    let Some(executor) = query.executor().filter(|_| is_distributed(query)) else { return };
+    let mut shards = Vec::new();
+    executor.for_each_open_table(|table, _| {
+        if table.is_partition() {
+            shards.extend(placement::shard_of(table.oid()).map(Oid::to_u32));
         }
-        let state = &*(*query).estate;
-        let scanned = std::slice::from_raw_parts(state.es_relations, state.es_range_table_size as usize);
-        let routed = pointers::<ResultRelInfo>(state.es_tuple_routing_result_relations);
-        let opened = scanned.iter().copied().chain(routed.into_iter().map(|target| (*target).ri_RelationDesc));
-        let partitions = opened.filter_map(|table| table.as_ref()).filter(|table| (*table.rd_rel).relispartition);
-        let mut shards =
-            Vec::from_iter(partitions.filter_map(|table| placement::shard_of(table.rd_id)).map(Oid::to_u32));
-        shards.sort_unstable();
-        shards.dedup();
-        counters::add(Counter::ShardsAccessed, shards.len() as u64);
-    }
+    });
+    shards.sort_unstable();
+    shards.dedup();
+    counters::add(Counter::ShardsAccessed, shards.len() as u64);
 }
 
 extern "C-unwind" fn at_transaction_event(event: Event) {

@@ -2,6 +2,7 @@
 
 use super::{PREVIOUS, executor, planning, utility};
 use crate::cluster::failover::fence;
+use crate::cluster::load;
 use crate::cluster::metadata::{map, removal};
 use crate::cluster::participant::{self, guards, monitoring, notify};
 use crate::cluster::planner::router::{self, literal_plans};
@@ -37,9 +38,6 @@ pub unsafe extern "C-unwind" fn post_parse_analyze(
             reserve::require();
             return participant::receive((*query).utilityStmt.cast());
         }
-        if participant::is_active() && !text.is_null() && text == pg_sys::debug_query_string {
-            monitoring::hide_protocol(Ref::of(query), CStr::from_ptr(text));
-        }
         // The result of EXECUTE is described before the utility hook runs.
         if participant::is_active() && !(*query).utilityStmt.is_null() {
             reserve::hold();
@@ -47,6 +45,10 @@ pub unsafe extern "C-unwind" fn post_parse_analyze(
         }
         if analysis::is_active() {
             analysis::end(text, query);
+        }
+        if (*query).queryId != 0 {
+            let is_received = participant::is_active() && !text.is_null() && text == pg_sys::debug_query_string;
+            monitoring::classify(Ref::of(query), is_received.then(|| CStr::from_ptr(text)));
         }
         if (*query).utilityStmt.as_ref().is_some_and(|node| node.type_ == NodeTag::T_CallStmt) && !map::is_absent() {
             reserve::hold();
@@ -72,6 +74,7 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
         }
         if !map::is_absent() {
             snapshot::release::note_start(Ref::of(query));
+            load::key::forget(query);
         }
         let routed_plan = route(query);
         if !map::is_absent() {

@@ -4,6 +4,7 @@
 pub mod backups;
 pub mod counters;
 pub mod health;
+pub mod json_query;
 pub mod metrics;
 pub mod prometheus;
 pub mod read_failures;

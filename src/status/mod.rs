@@ -1,9 +1,10 @@
-//! The state of all subsystems, for operators: [`reports`] read it, [`gauges`] and the status [`page`] present it, and [`http`] serves both.
+//! The state of all subsystems, for operators: [`reports`] and [`load`] read it, [`gauges`] and the status [`page`] present it, and [`http`] serves both.
 
 mod backups;
 mod compression;
 mod gauges;
 mod http;
+mod load;
 mod page;
 mod reports;
 mod role;

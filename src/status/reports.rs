@@ -5,9 +5,10 @@ use crate::cluster::metadata::map;
 use crate::cluster::metadata::map::moves::{Move, MoveResult};
 use crate::cluster::session::hosted;
 use crate::monitor::health::wraparound::members_used_ratio;
+use crate::monitor::json_query;
+use crate::pg::catalog;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database};
-use crate::pg::{catalog, spi};
 use crate::workers::EXTENSION;
 use pgrx::PgSqlErrorCode;
 use serde_json::{Value, json};
@@ -18,13 +19,7 @@ const RECENT_MOVES: usize = 10;
 pub type Report = fn() -> Vec<Value>;
 
 pub fn query(sql: &str) -> Vec<Value> {
-    let sql = format!("SELECT convert_to(coalesce(json_agg(r), '[]')::text, 'UTF8') FROM ({sql}) r");
-    let failed =
-        |error: &dyn std::fmt::Display| OrochiError::Internal(format!("could not read a status report: {error}"));
-    // Row estimates for functions and recursion are high enough to trigger JIT compilation.
-    let run = || server::with_setting(c"jit", Some(c"off"), || spi::one::<Vec<u8>>(&sql, &[]));
-    let json = server::with_system_names(run).unwrap_or_default();
-    serde_json::from_slice(&json).map_err(|error| failed(&error)).or_raise()
+    json_query::rows(sql)
 }
 
 /// Without the extension, anyone could own a schema named `orochi`.

@@ -15,7 +15,7 @@ from .server import Server
 from .session import ok
 
 ROOT = Path(__file__).resolve().parents[2]
-SECTIONS = ["health", "nodes", "shards", "moves", "pipelines", "mirrors", "tiers", "compression"]
+SECTIONS = ["health", "nodes", "tenants", "shard_load", "statements", "shards", "moves", "pipelines", "mirrors", "tiers", "compression"]
 MARKUP = "<script>document.title=1</script><img src=x>&lt;'"
 _LABEL = r'([a-z_]+)="((?:[^"\\]|\\[\\"n])*)"'
 

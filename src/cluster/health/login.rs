@@ -11,8 +11,6 @@ use std::time::Duration;
 
 pub const CHECK: &str = "node login";
 const TIMEOUT: Duration = Duration::from_secs(3);
-const OPTIONS: &str = "-c search_path=pg_catalog,pg_temp -c statement_timeout=10s -c lock_timeout=100ms -c jit=off \
-    -c idle_session_timeout=60s -c client_min_messages=error -c default_transaction_isolation=read\\ committed";
 const NO_HBA_ENTRY: &str = "no pg_hba.conf entry";
 /// The roles that sessions fall back to, starting with the caller.
 const CLIENT_ROLES: &str = "SELECT true, rolname::text FROM pg_roles
@@ -76,19 +74,8 @@ pub fn error_text(failure: &Failure) -> String {
 }
 
 impl<'a> Login<'a> {
-    /// With an empty password, libpq reads the password file.
     fn start(cluster: &Membership, peer: &'a Peer, role: &str, password: &str) -> Self {
-        let probe = Probe::connect(&[
-            (c"host", &peer.host),
-            (c"port", &peer.port.to_string()),
-            (c"dbname", &cluster.identity.database),
-            (c"user", role),
-            (c"password", password),
-            // A fenced server admits this name.
-            (c"application_name", "orochi admin"),
-            (c"client_encoding", "UTF8"),
-            (c"options", OPTIONS),
-        ]);
+        let probe = Probe::log_in(peer, &cluster.identity.database, role, password);
         Self { peer, role: role.into(), probe }
     }
 

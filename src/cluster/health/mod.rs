@@ -9,13 +9,13 @@ mod index_builds;
 mod login;
 mod managed_settings;
 mod node;
-mod probe;
 mod report;
 mod streams;
 mod tablespaces;
 
-use super::failover::fence::peers::{Peer, Peers, Role};
+use super::failover::fence::peers::{Peer, Peers};
 use super::membership::directory::{Directory, Identity};
+use super::transport::probe::{self, label};
 use crate::monitor::health::{self, HealthRow, settings};
 use crate::pg::server::database;
 
@@ -51,14 +51,6 @@ impl Membership {
 struct Session<'a> {
     peer: &'a Peer,
     probe: probe::Probe,
-}
-
-/// "node 2" for a primary; otherwise the role and member ID, such as "standby 5".
-fn label(peer: &Peer) -> String {
-    match peer.node.filter(|_| peer.role == Role::Primary) {
-        Some(node) => format!("node {node}"),
-        None => format!("{} {}", peer.role.name(), peer.member),
-    }
 }
 
 fn run() -> Vec<HealthRow> {

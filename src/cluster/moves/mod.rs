@@ -1,6 +1,6 @@
 //! Online shard moves and the rebalancer (docs/guides/rebalancing.md).
 //!
-//! - [`sql`]: the functions that queue moves in Raft. [`rebalance`]: measures shards for the [`planner`], which is free of PostgreSQL.
+//! - [`sql`]: the functions that queue moves in Raft. [`rebalance`]: measures shards for the [`planner`] and the [`joint_planner`], which are free of PostgreSQL.
 //! - [`supervisor`]: each node's job, which starts the [`mover`] on the source of a move. [`progress`]: what they share.
 //! - [`transfer`]: copies a shard, and replays what [`capture`] has logged. [`cold`]: chunks in the object store. [`cutover`]: the switch, with [`locking`] on each node.
 //! - The kinds of move: [`shard_move`] to another node, and [`resharding`] into new shards, with [`routing`] by hash.
@@ -14,6 +14,7 @@ pub mod catalog;
 mod cold;
 mod cold_transfer;
 mod cutover;
+mod joint_planner;
 mod launch;
 mod locking;
 mod measurement;

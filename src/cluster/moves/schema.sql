@@ -22,6 +22,12 @@ CREATE FUNCTION orochi.get_rebalance_plan(strategy text DEFAULT 'by_size', thres
     LANGUAGE c AS 'MODULE_PATHNAME', 'get_rebalance_plan_wrapper';
 COMMENT ON FUNCTION orochi.get_rebalance_plan IS 'the moves that rebalance_shards would make';
 
+CREATE FUNCTION orochi.explain_rebalance_plan(strategy text DEFAULT 'by_size', threshold float8 DEFAULT 0)
+    RETURNS TABLE (colocation_group text, shard int, source_node int, target_node int, size_share float8, load_share float8, effect text)
+    LANGUAGE c AS 'MODULE_PATHNAME', 'explain_rebalance_plan_wrapper';
+COMMENT ON FUNCTION orochi.explain_rebalance_plan IS 'the moves that rebalance_shards would make, and how they change the size and load of nodes';
+REVOKE EXECUTE ON FUNCTION orochi.explain_rebalance_plan FROM PUBLIC;
+
 CREATE FUNCTION orochi.rebalance_shards(strategy text DEFAULT 'by_size', threshold float8 DEFAULT 0, wait boolean DEFAULT true) RETURNS int
     LANGUAGE c AS 'MODULE_PATHNAME', 'rebalance_shards_wrapper';
 COMMENT ON FUNCTION orochi.rebalance_shards IS 'moves shards until the nodes are balanced, and returns the number of moves';

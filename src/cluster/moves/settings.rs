@@ -1,11 +1,21 @@
 //! Settings of shard moves.
 
-use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting};
+use pgrx::guc::{GucContext, GucFlags, GucRegistry, GucSetting, PostgresGucEnum};
 use std::time::Duration;
 
 static TIMEOUT: GucSetting<i32> = GucSetting::<i32>::new(6 * 3600);
 static LOCK_TIMEOUT: GucSetting<i32> = GucSetting::<i32>::new(500);
 static REBALANCE_INTERVAL: GucSetting<i32> = GucSetting::<i32>::new(0);
+static REBALANCE_STRATEGY: GucSetting<BackgroundStrategy> =
+    GucSetting::<BackgroundStrategy>::new(BackgroundStrategy::Size);
+
+#[derive(Clone, Copy, PostgresGucEnum)]
+pub enum BackgroundStrategy {
+    #[name = c"by_size"]
+    Size,
+    #[name = c"by_size_and_load"]
+    SizeAndLoad,
+}
 
 pub fn define() {
     GucRegistry::define_int_guc(
@@ -38,6 +48,18 @@ pub fn define() {
         GucContext::Sighup,
         GucFlags::UNIT_S,
     );
+    GucRegistry::define_enum_guc(
+        c"orochi.rebalance_strategy",
+        c"What the background rebalancer evens out.",
+        c"",
+        &REBALANCE_STRATEGY,
+        GucContext::Sighup,
+        GucFlags::default(),
+    );
+}
+
+pub fn rebalance_strategy() -> BackgroundStrategy {
+    REBALANCE_STRATEGY.get()
 }
 
 pub fn timeout_microseconds() -> i64 {

@@ -196,6 +196,31 @@ fn get_rebalance_plan(
 }
 
 #[pg_extern(sql = false)]
+#[allow(clippy::type_complexity, reason = "pgrx reads the columns from the type")]
+fn explain_rebalance_plan(
+    strategy: NotNull<&str>,
+    threshold: NotNull<f64>,
+) -> TableIterator<
+    'static,
+    (
+        name!(colocation_group, String),
+        name!(shard, i32),
+        name!(source_node, i32),
+        name!(target_node, i32),
+        name!(size_share, f64),
+        name!(load_share, f64),
+        name!(effect, String),
+    ),
+> {
+    require_superuser();
+    let moves = rebalance::explain(&current_map(), Goal::balance(strategy.0, threshold.0).or_raise()).or_raise();
+    TableIterator::new(moves.into_iter().map(|(planned, weight, effect)| {
+        let Move { group, shard, source, target, .. } = planned;
+        (group, shard as i32, source as i32, target as i32, weight.size, weight.load, effect)
+    }))
+}
+
+#[pg_extern(sql = false)]
 fn rebalance_shards(strategy: NotNull<&str>, threshold: NotNull<f64>, wait: NotNull<bool>) -> i32 {
     audit::immediate("rebalance_shards", |operation| {
         operation.details(json!({"strategy": strategy.0, "wait": wait.0}));

@@ -1,7 +1,7 @@
 //! The maintenance job that starts and interrupts this node's mover, and runs the background rebalancer.
 
 use super::launch;
-use super::rebalance::{self, Goal, Strategy};
+use super::rebalance;
 use super::{capture, now, progress, propose, settings};
 use crate::audit;
 use crate::cluster::membership::state::moves::Change;
@@ -18,8 +18,6 @@ use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const STALL_LIMIT: Duration = Duration::from_secs(120);
-/// Nodes that differ by less than this share of their average size are left alone.
-const BACKGROUND_THRESHOLD: f64 = 0.1;
 
 thread_local! {
     /// The map version at which this node had nothing left of any move.
@@ -80,7 +78,7 @@ fn rebalance_if_due(map: &ClusterMap) -> Result<(), OrochiError> {
     }
     REBALANCED_AT.set(Instant::now());
     server::as_user(launch::cluster_user(), || {
-        let moves = rebalance::plan(map, Goal::Balance(Strategy::Size, BACKGROUND_THRESHOLD))?;
+        let moves = rebalance::plan_in_background(map)?;
         if !moves.is_empty() {
             audit::immediate("rebalance_shards", |operation| {
                 operation.details(json!({"wait": false}));

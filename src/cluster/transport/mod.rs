@@ -11,7 +11,7 @@
 //! | Operations on a link | [`login`], [`failover`], [`pipeline`], [`planned`], [`copy`], [`control`], [`cancellation`], [`autocommit`], [`reply`], [`wait`] |
 //! | A [`link`] and its state | [`clock`], [`context`], [`client`], [`nesting`], [`plans`], [`statement`], [`conversation`] |
 //! | Connection limits | [`shares`], [`capacity`], [`turn`] |
-//! | Basics | [`codec`], [`parameters`]: values as text. [`forwarded_settings`]. [`credentials`]: the cluster secret and role. [`standby`]: waits for replication |
+//! | Basics | [`codec`], [`parameters`]: values as text. [`forwarded_settings`]. [`credentials`]: the cluster secret and role. [`standby`]: waits for replication. [`probe`]: connections for monitoring |
 
 pub(super) mod acquire;
 pub(super) mod autocommit;
@@ -40,6 +40,7 @@ mod pipeline;
 mod planned;
 pub(super) mod plans;
 pub(super) mod pool;
+pub(super) mod probe;
 pub(super) mod remote_settings;
 pub(super) mod reply;
 pub(super) mod rpc;

@@ -2,6 +2,7 @@
 
 use super::link::{Link, SessionEvents};
 use crate::cluster::failover::fence;
+use crate::cluster::load::clock;
 use crate::cluster::sys::client::libpq::Progress;
 use crate::cluster::sys::client::socket::{self, poll};
 use crate::cluster::transaction::waits;
@@ -47,6 +48,10 @@ impl WaitLimit {
 
     /// Waits until the socket is ready for one of `events`.
     fn wait(self, link: &Link, events: i16) -> Result<(), WaitError> {
+        clock::excluding(|| self.await_events(link, events))
+    }
+
+    fn await_events(self, link: &Link, events: i16) -> Result<(), WaitError> {
         let socket = link.connection.socket();
         if socket < 0 {
             return Err(WaitError::Lost);
@@ -159,7 +164,7 @@ fn receive_until(link: &Link, wait_limit: WaitLimit, is_done: impl Fn() -> bool)
     }
     // Reading first would find nothing.
     if link.is_just_sent.take() && !is_done() {
-        poll(link.connection.socket(), libc::POLLIN, SHORT_MS);
+        clock::excluding(|| poll(link.connection.socket(), libc::POLLIN, SHORT_MS));
     }
     loop {
         match link.connection.receive() {

@@ -10,7 +10,7 @@ mod collector;
 mod health;
 mod listener;
 mod routes;
-mod settings;
+pub(super) mod settings;
 mod worker;
 
 pub fn init() {

@@ -15,6 +15,7 @@ static PORT: GucSetting<i32> = GucSetting::<i32>::new(0);
 static ADDRESS: Text = Text::new(Some(c"127.0.0.1"));
 static TOKEN_FILE: Text = Text::new(None);
 static DATABASES: Text = Text::new(None);
+static TENANT_ROLE: Text = Text::new(Some(c"pg_monitor"));
 /// Below Prometheus's default scrape timeout of 10 seconds.
 static TIMEOUT_MS: GucSetting<i32> = GucSetting::<i32>::new(8_000);
 
@@ -52,6 +53,13 @@ pub fn define() {
             c"Comma-separated databases that the HTTP endpoint reports on.",
             c"Empty means the distributed database, or postgres outside a cluster.",
             &DATABASES,
+            GucFlags::default(),
+        ),
+        (
+            c"orochi.http_tenant_role",
+            c"Role whose privileges decide which distribution keys the status page shows.",
+            c"It needs SELECT on the distribution column, and must not be subject to row security.",
+            &TENANT_ROLE,
             GucFlags::default(),
         ),
     ] {
@@ -133,6 +141,10 @@ pub fn port() -> u16 {
 
 pub fn timeout() -> Duration {
     guc::milliseconds(&TIMEOUT_MS)
+}
+
+pub fn tenant_role() -> CString {
+    TENANT_ROLE.get().unwrap_or_default()
 }
 
 /// Never empty.

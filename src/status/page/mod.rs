@@ -3,15 +3,15 @@
 mod table;
 
 use super::reports::{self, Report};
-use super::storage;
+use super::{load, storage};
 use serde_json::Value;
-use table::Format::{Badge, Bytes, Name, Number, Ratio, Share, Text};
+use table::Format::{Badge, Bytes, Code, Duration, Key, Name, Number, Ratio, Share, Text};
 use table::{Column, escape, text};
 
 pub const STYLE: &str = include_str!("style.css");
 
-/// In the order of collection. Health is last because it can wait for other nodes; the Raft worker can be slow too.
-pub const REPORTS: [Report; 8] = [
+/// In the order of collection. The last four can wait for other nodes; the Raft worker can be slow too.
+pub const REPORTS: [Report; 11] = [
     reports::server,
     reports::shard_balance,
     reports::recent_moves,
@@ -20,6 +20,9 @@ pub const REPORTS: [Report; 8] = [
     storage::by_tier,
     reports::members,
     reports::health,
+    load::busiest_tenants,
+    load::busiest_shards,
+    load::slowest_statements,
 ];
 
 type Rows = Result<Vec<Value>, String>;
@@ -59,6 +62,52 @@ const NODES: Section = Section {
         ("Raft", "raft", Text),
         ("Replication lag", "lag_bytes", Bytes),
         ("Note", "detail", Text),
+    ],
+};
+const TENANTS: Section = Section {
+    id: "tenants",
+    title: "Busiest tenants",
+    scope: "cluster, last minute",
+    when_empty: "No statement was confined to one distribution key.",
+    columns: &[
+        ("Key", "key", Key),
+        ("Tables", "table_names", Text),
+        ("Shard", "shard", Number),
+        ("Node", "node", Number),
+        ("Reads", "reads", Number),
+        ("Writes", "writes", Number),
+        ("Time", "exec_time", Duration),
+        ("Share", "share", Share),
+    ],
+};
+const SHARD_LOAD: Section = Section {
+    id: "shard_load",
+    title: "Busiest shards",
+    scope: "cluster, last minute",
+    when_empty: "No statement has used a shard.",
+    columns: &[
+        ("Group", "colocation_group", Name),
+        ("Tables", "table_names", Text),
+        ("Shard", "shard", Number),
+        ("Node", "node", Number),
+        ("Reads", "reads", Number),
+        ("Writes", "writes", Number),
+        ("Time", "exec_time", Duration),
+        ("Share", "share", Share),
+    ],
+};
+const STATEMENTS: Section = Section {
+    id: "statements",
+    title: "Top statements",
+    scope: "cluster, since the last reset",
+    when_empty: "No statements.",
+    columns: &[
+        ("Statement", "redacted", Code),
+        ("Role", "role_name", Text),
+        ("Calls", "calls", Number),
+        ("Rows", "rows", Number),
+        ("Mean time", "mean_exec_time", Duration),
+        ("Total time", "total_exec_time", Duration),
     ],
 };
 const SHARDS: Section = Section {
@@ -155,6 +204,12 @@ impl Section {
         };
         format!("<section id=\"{id}\"><h2>{title} <small>{scope}</small></h2>{body}{footer}</section>\n")
     }
+
+    fn render_with_notes(&self, rows: &Rows) -> String {
+        let notes = rows.iter().flatten().filter_map(|row| row[load::NOTE].as_str());
+        let footer = String::from_iter(notes.map(|note| format!("<p>{}</p>", escape(note))));
+        self.render(&filter(rows, |row| row[load::NOTE].is_null()), &footer)
+    }
 }
 
 /// Selects a database's page.
@@ -169,7 +224,7 @@ pub fn query_string(database: &str) -> String {
 /// Takes the results of [`REPORTS`], and does not call PostgreSQL.
 pub fn render(database: &str, databases: &[String], results: [Rows; REPORTS.len()]) -> String {
     let is_complete = results.iter().all(Result::is_ok);
-    let [server, shards, moves, pipelines, mirrors, tiers, members, health] = results;
+    let [server, shards, moves, pipelines, mirrors, tiers, members, health, tenants, shard_load, statements] = results;
     let has = |rows: &Rows, field: &str, value: &str| rows.iter().flatten().any(|row| row[field] == value);
     let (tone, verdict) = if has(&health, "status", "fail") || has(&members, "state", "unreachable") {
         ("bad", "Degraded")
@@ -190,6 +245,9 @@ pub fn render(database: &str, databases: &[String], results: [Rows; REPORTS.len(
     let sections = [
         HEALTH.render(&filter(&health, |row| row["status"] != "ok"), &passed),
         NODES.render(&members, ""),
+        TENANTS.render_with_notes(&tenants),
+        SHARD_LOAD.render_with_notes(&shard_load),
+        STATEMENTS.render_with_notes(&statements),
         SHARDS.render(&shards, ""),
         MOVES.render(&moves, ""),
         PIPELINES.render(&pipelines, ""),

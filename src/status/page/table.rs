@@ -11,9 +11,14 @@ pub type Column = (&'static str, &'static str, Format);
 pub enum Format {
     Text,
     Name,
+    /// A distribution key, which is null if it is hidden.
+    Key,
+    Code,
     Badge,
     Number,
     Bytes,
+    /// In milliseconds.
+    Duration,
     Ratio,
     /// A fraction, as a bar.
     Share,
@@ -23,8 +28,9 @@ impl Format {
     fn class(self) -> &'static str {
         match self {
             Self::Text | Self::Badge => "text",
-            Self::Name => "name",
-            Self::Number | Self::Bytes | Self::Ratio => "number",
+            Self::Name | Self::Key => "name",
+            Self::Code => "code",
+            Self::Number | Self::Bytes | Self::Duration | Self::Ratio => "number",
             Self::Share => "share",
         }
     }
@@ -33,6 +39,8 @@ impl Format {
         let text = escape(&text(value));
         match (self, value.as_f64()) {
             (Self::Badge, _) => format!(r#"<span class="badge {}">{text}</span>"#, tone(&text)),
+            (Self::Key, _) if value.is_null() => r#"<span class="badge neutral">hidden</span>"#.into(),
+            (Self::Duration, Some(milliseconds)) => duration(milliseconds),
             (Self::Number, Some(_)) => group_digits(&text),
             (Self::Bytes, Some(bytes)) => size(bytes),
             (Self::Ratio, Some(ratio)) => format!("{ratio:.1}×"),
@@ -44,7 +52,7 @@ impl Format {
 
 /// Columns without any value are left out.
 pub fn render(columns: &[Column], rows: &[Value]) -> String {
-    let columns = Vec::from_iter(columns.iter().filter(|(_, field, _)| rows.iter().any(|row| !row[field].is_null())));
+    let columns = Vec::from_iter(columns.iter().filter(|column| is_shown(column, rows)));
     let mut html = String::from("<table><thead><tr>");
     html.extend(columns.iter().map(|(heading, _, format)| format!(r#"<th class="{}">{heading}</th>"#, format.class())));
     html += "</tr></thead><tbody>\n";
@@ -59,6 +67,10 @@ pub fn render(columns: &[Column], rows: &[Value]) -> String {
         html += &format!("<p>Showing {MAX_ROWS} of {} rows.</p>", rows.len());
     }
     html
+}
+
+fn is_shown((_, field, format): &Column, rows: &[Value]) -> bool {
+    matches!(format, Format::Key) || rows.iter().any(|row| !row[field].is_null())
 }
 
 pub fn text(value: &Value) -> String {
@@ -85,6 +97,10 @@ fn tone(state: &str) -> &'static str {
 
 fn group_digits(digits: &str) -> String {
     Vec::from_iter(digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy)).join(",")
+}
+
+fn duration(milliseconds: f64) -> String {
+    if milliseconds < 1000.0 { format!("{milliseconds:.2} ms") } else { format!("{:.1} s", milliseconds / 1000.0) }
 }
 
 fn size(bytes: f64) -> String {

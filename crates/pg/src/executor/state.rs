@@ -2,11 +2,11 @@
 
 use super::handle::handle;
 use super::{CompiledExpr, Descriptor, EvalContext, ExecNode, Slot, SlotKind};
-use crate::Rel;
 use crate::memory::Context;
-use crate::node::{NodeRef, Ref};
+use crate::node::{NodeList, NodeRef, Ref};
 use crate::pg_sys::{self, Plan, PlannedStmt, QueryDesc, ScanDirection};
 use crate::transaction::snapshot::Snap;
+use crate::{LockMode, Rel};
 use std::ffi::c_int;
 
 /// A set of `EXEC_FLAG_*` bits.
@@ -65,6 +65,28 @@ impl Executor {
     pub fn snapshot(self) -> Snap {
         // SAFETY: the executor keeps its snapshot registered.
         unsafe { Snap::new(self.es_snapshot) }
+    }
+
+    /// Visits the tables that a started query has opened, and tells whether it may write to them. A table may occur several times.
+    ///
+    /// Of a partitioned table's partitions, the executor opens only those that pruning has left, and those that it routes rows to.
+    pub fn for_each_open_table(self, mut visit: impl FnMut(Rel, bool)) {
+        let range_table = self.statement().into_iter().flat_map(|plan| plan.entries());
+        for (entry, index) in range_table.zip(0..self.es_range_table_size as usize) {
+            // SAFETY: `es_relations` has an element for each range table entry, which is null or open until ExecutorEnd.
+            unsafe {
+                let table = *self.es_relations.add(index);
+                if !table.is_null() {
+                    visit(Rel::new(table), entry.rellockmode == LockMode::RowExclusive.raw());
+                }
+            }
+        }
+        // SAFETY: the list is null or has `ResultRelInfo`s, whose tables stay open until ExecutorEnd.
+        unsafe {
+            for target in NodeList::new(self.es_tuple_routing_result_relations).iter() {
+                visit(Rel::new((*target.raw::<pg_sys::ResultRelInfo>()).ri_RelationDesc), true);
+            }
+        }
     }
 
     /// `None` outside a planned statement, as in COPY.

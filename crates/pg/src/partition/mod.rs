@@ -347,6 +347,23 @@ pub fn by_remainder(table: Rel, remainder: u32, modulus: u32) -> Option<pg_sys::
     }
 }
 
+/// The remainder of a hash partition; `None` for other relations.
+pub fn remainder(partition: pg_sys::Oid) -> Option<u32> {
+    let (cache, column) = (pg_sys::SysCacheIdentifier::RELOID, pg_sys::Anum_pg_class_relpartbound as i16);
+    // SAFETY: the row is pinned. The column is null or the text of a `PartitionBoundSpec`, which is parsed into new memory.
+    let read = |row| unsafe {
+        let mut is_null = false;
+        let text = pg_sys::SysCacheGetAttr(cache as i32, row, column, &mut is_null);
+        if is_null {
+            return None;
+        }
+        let bound = pg_sys::stringToNode(pg_sys::text_to_cstring(text.cast_mut_ptr()));
+        let bound = &*bound.cast::<pg_sys::PartitionBoundSpec>();
+        (bound.strategy as u8 == b'h').then_some(bound.remainder.cast_unsigned())
+    };
+    cached_row(cache, partition, read).flatten()
+}
+
 /// The partitions of a table in the order of their values, but for a default one. The table has to stay open while they are used.
 pub fn ranges(table: Rel) -> Vec<Range> {
     // SAFETY: the table is open and partitioned by ranges of one column; see `find_among` for how its partitions are described.

@@ -7,7 +7,10 @@ use crate::memory::new_context;
 use crate::pg_sys;
 use pgrx::bgworkers::{BackgroundWorkerBuilder, BgWorkerStartTime};
 use std::ffi::{CStr, c_int};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+
+static IS_OWN: AtomicBool = AtomicBool::new(false);
 
 /// Bare declarations, without pgrx's guard: these are installed as signal handlers.
 mod handlers {
@@ -77,7 +80,13 @@ pub(crate) fn begin_even_if_closed(database: pg_sys::Oid) {
     connect(Some(database), pg_sys::BGWORKER_BYPASS_ALLOWCONN);
 }
 
+/// Whether this process is a background worker that acts for Orochi itself, and not for a user.
+pub fn is_own() -> bool {
+    IS_OWN.load(Ordering::Relaxed)
+}
+
 fn connect(database: Option<pg_sys::Oid>, flags: u32) {
+    IS_OWN.store(true, Ordering::Relaxed);
     install_signal_handlers();
     // SAFETY: called once, in a background worker that was registered for a database connection.
     unsafe {

@@ -15,7 +15,7 @@ use std::ffi::{CStr, c_int};
 use std::sync::OnceLock;
 
 /// Applications that may log in to a fenced server. Their statements are fenced like any other.
-pub(super) const ADMITTED_APPLICATIONS: [&CStr; 2] = [sessions::RAFT_APPLICATION, c"orochi admin"];
+pub const ADMITTED_APPLICATIONS: [&CStr; 2] = [sessions::RAFT_APPLICATION, c"orochi admin"];
 
 type AuthenticationHook = Option<unsafe extern "C-unwind" fn(*const Port, c_int)>;
 

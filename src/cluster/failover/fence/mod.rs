@@ -8,7 +8,7 @@ pub(super) mod isolation;
 pub(in crate::cluster) mod sessions;
 pub(in crate::cluster) mod settings;
 
-pub use enforce::{check_copy, check_plan};
+pub use enforce::{ADMITTED_APPLICATIONS, check_copy, check_plan};
 pub use orochi_raft::peers;
 
 use crate::cluster::metadata::map::{self, NodeId};

@@ -6,6 +6,7 @@
 use super::Routing;
 use super::plan_cache::PlanCache;
 use super::route::{Contents, Destination, Route, Span};
+use crate::cluster::load::key::KeyValues;
 use crate::cluster::metadata::shard_pruning::KeyFilter;
 use crate::cluster::planner::shippable::speculation;
 use crate::pg::error::OrochiError;
@@ -129,16 +130,25 @@ impl Statement {
         if !self.route.is_known_at_start() {
             return Destination::Unknown;
         }
-        self.route.destination(|filter, key, count| {
+        let mut key_values = KeyValues::Empty;
+        let destination = self.route.destination(|filter, key, count| {
             // EXPLAIN (GENERIC_PLAN) has no parameters.
             if query.params.is_null() && filter.value.contains(&mut |node| node.as_param().is_some()) {
                 return None;
             }
             // SAFETY: the value is planned and needs only the statement's parameters. It is hashed before its memory is freed.
-            let evaluate =
-                || unsafe { with_value(filter.value, query, |value| Some(key.shards(filter, Some(value?), count))) };
+            let evaluate = || unsafe {
+                with_value(filter.value, query, |value| {
+                    key_values.add_result(filter, value?);
+                    Some(key.shards(filter, value, count))
+                })
+            };
             speculation::attempt_planned(filter.value, evaluate).flatten()
-        })
+        });
+        if matches!(destination, Destination::Shard(_) | Destination::Local) {
+            key_values.assign(query, self.route.table);
+        }
+        destination
     }
 }
 

@@ -15,6 +15,7 @@ mod route;
 
 pub use route::has_plain_shards;
 
+use crate::cluster::load::key::PlannedKey;
 use crate::cluster::metadata::shard_pruning::KeyFilter;
 use crate::cluster::planner::shippable::{hoisting, speculation};
 use crate::cluster::sys::privileges;
@@ -54,14 +55,17 @@ impl Routing {
     }
 }
 
+/// Sets `planned_key` if the plan should carry the key values for the load statistics.
+///
 /// # Safety
-/// The arguments must be those of `planner_hook`.
+/// The other arguments must be those of `planner_hook`.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn choose(
     query: *mut Query,
     text: *const c_char,
     options: i32,
     parameters: ParamListInfo,
+    planned_key: &mut PlannedKey,
 ) -> Routing {
     // SAFETY: the query is well-formed, the text is null or terminated, and the parameters are optional.
     let (query, has_text, parameters) =
@@ -72,6 +76,7 @@ pub unsafe extern "C-unwind" fn choose(
     }
     let Some(route) = Route::of(query) else { return Routing::Distributed };
     if !route.is_bindable {
+        *planned_key = PlannedKey::new(route.table, route.values.iter().copied(), query.stmt_location);
         // For other commands, a null key does not mean that there are no rows.
         let is_filter = matches!(query.command(), Command::Update | Command::Delete)
             && route.values.len() == 1
@@ -83,7 +88,8 @@ pub unsafe extern "C-unwind" fn choose(
     else {
         return Routing::Distributed;
     };
-    let mut folded = folded.into_iter();
+    let filters = route.values.iter().zip(&folded).map(|(filter, value)| KeyFilter { value: *value, ..*filter });
+    let mut folded = folded.iter().copied();
     let mut is_known = true;
     let destination = route.destination(|filter, key, count| {
         let value = folded.next()?;
@@ -91,6 +97,9 @@ pub unsafe extern "C-unwind" fn choose(
         value.datum()?;
         Some(key.constant_shards(KeyFilter { value, ..filter }, count))
     });
+    if is_known && matches!(destination, Destination::Shard(_) | Destination::Local) {
+        *planned_key = PlannedKey::new(route.table, filters, query.stmt_location);
+    }
     if is_known { route.routing(destination) } else { Routing::Deferred(deferred::placeholder(query, &route, options)) }
 }
 

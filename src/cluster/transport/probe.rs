@@ -2,6 +2,7 @@
 //!
 //! They are independent of the session's transaction and connection budget, so a failure never aborts the caller.
 
+use crate::cluster::failover::fence::peers::{Peer, Role};
 use crate::cluster::sys::client::libpq::{Connection, Progress, Status};
 use crate::pg::check_for_interrupts;
 use crate::pg::server::process::ExternalFile;
@@ -9,6 +10,8 @@ use std::ffi::{CStr, CString};
 use std::time::{Duration, Instant};
 
 const INTERRUPT_INTERVAL_MS: i32 = 50;
+const OPTIONS: &str = "-c search_path=pg_catalog,pg_temp -c statement_timeout=10s -c lock_timeout=100ms -c jit=off \
+    -c idle_session_timeout=60s -c client_min_messages=error -c default_transaction_isolation=read\\ committed";
 
 pub type Rows = Vec<Vec<Option<String>>>;
 
@@ -27,7 +30,22 @@ pub struct Probe {
 }
 
 impl Probe {
-    pub fn connect(parameters: &[(&CStr, &str)]) -> Self {
+    /// With an empty password, libpq reads the password file.
+    pub fn log_in(peer: &Peer, database: &str, role: &str, password: &str) -> Self {
+        Self::connect(&[
+            (c"host", &peer.host),
+            (c"port", &peer.port.to_string()),
+            (c"dbname", database),
+            (c"user", role),
+            (c"password", password),
+            // A fenced server admits this name.
+            (c"application_name", "orochi admin"),
+            (c"client_encoding", "UTF8"),
+            (c"options", OPTIONS),
+        ])
+    }
+
+    fn connect(parameters: &[(&CStr, &str)]) -> Self {
         let values = Vec::from_iter(parameters.iter().map(|(_, value)| CString::new(*value).unwrap_or_default()));
         let pairs = Vec::from_iter(parameters.iter().zip(&values).map(|((name, _), value)| (*name, value.as_c_str())));
         let start = || {
@@ -75,6 +93,14 @@ impl Probe {
         if self.progress == Progress::Failed {
             self.connection = Err(Failure::Error(connection.message()));
         }
+    }
+}
+
+/// "node 2" for a primary; otherwise the role and member ID, such as "standby 5".
+pub fn label(peer: &Peer) -> String {
+    match peer.node.filter(|_| peer.role == Role::Primary) {
+        Some(node) => format!("node {node}"),
+        None => format!("{} {}", peer.role.name(), peer.member),
     }
 }
 
