@@ -124,6 +124,10 @@ impl Call {
         unsafe {
             // A step of a distributed write has neither text nor options, and its statement has been checked.
             let is_step = options == 0 && (text.is_null() || *text == 0);
+            if is_step {
+                // With its statement's ID, pg_stat_statements would look for that statement's position in the empty text.
+                (*query).queryId = 0;
+            }
             let is_internal = is_step || statement::is_deparsed((*query).stmt_location);
             self.run_if(!is_internal, || guards::check_user_query(self.query()));
             placement::cutover::before_planning(query);

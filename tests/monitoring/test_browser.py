@@ -1,16 +1,21 @@
-"""The status page in headless Chromium, healthy and degraded. Run by `make status-page`."""
+"""The status page in headless Chromium, healthy, degraded and with a hot tenant. Run by `make status-page`."""
 
 import base64
+import contextlib
+import itertools
 import json
 import os
 import shutil
 import subprocess
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from harness import monitoring, process
 from harness.monitoring import MARKUP, ROOT, SECTIONS
 from harness.objects import ObjectServer
+from harness.session import ok
 
 SCREENSHOTS = ROOT / ".build/screenshots"
 
@@ -109,3 +114,46 @@ def test_status_page(request, installation, copies, browser):
             assert MARKUP in browser.text("tiers") and MARKUP in browser.text("compression")
         # The content security policy would stop a script even if escaping failed.
         assert browser.evaluate("document.body.appendChild(document.createElement('script')).text = 'window.ran = 1'; typeof ran") == "undefined"
+
+
+@contextlib.contextmanager
+def tenant_load(servers, hot):
+    """Clients of all nodes, for which every second transaction is that of `hot[0]`. The others are of 2,000 further tenants."""
+    done = threading.Event()
+
+    def client(server):
+        with contextlib.closing(server.connect()) as session:
+            for number in itertools.takewhile(lambda _: not done.is_set(), itertools.count()):
+                shop = hot[0] if number % 2 else f"shop {number // 2 % 2000}"
+                ok(session, "INSERT INTO sales VALUES (%(shop)s, %(id)s); SELECT FROM sales WHERE shop = %(shop)s AND id = %(id)s", {"shop": shop, "id": number})
+    with ThreadPoolExecutor(len(servers)) as pool:
+        clients = [pool.submit(client, server) for server in servers]
+        try:
+            yield
+        finally:
+            done.set()
+        for running in clients:
+            running.result()
+
+
+@pytest.mark.slow
+@pytest.mark.deadline
+def test_the_page_names_a_hot_tenant_within_a_minute(installation, browser):
+    config = {"shared_preload_libraries": "orochi, pg_stat_statements", "orochi.http_tenant_role": "operator"}
+    with monitoring.three_nodes(installation, config) as servers:
+        servers[0].query("""CREATE EXTENSION pg_stat_statements; CREATE TABLE sales (shop text, id int); CREATE INDEX ON sales (shop, id);
+            SELECT orochi.create_distributed_table('sales', 'shop', 6); CREATE ROLE operator; GRANT SELECT (shop) ON sales TO operator""")
+        hot = ["Acme"]
+
+        def top_tenant():
+            browser.open(servers[1].http.url, "hot-tenant")
+            return browser.evaluate("[...document.querySelector('#tenants tbody tr')?.cells ?? []].map(cell => cell.innerText)")
+
+        def is_named():
+            cells = top_tenant()
+            return cells and cells[0] == hot[0] and 35 <= int(cells[-1].strip(" %")) <= 65
+        with tenant_load(servers, hot):
+            process.wait_until(is_named, 60, "the page names the tenant with half of the load", 2)
+            hot[0] = MARKUP
+            process.wait_until(is_named, 60, "the page names the next one", 2)
+        assert "INSERT INTO sales VALUES ($1, $2)" in browser.text("statements") and "public.sales" in browser.text("shard_load")

@@ -7,7 +7,7 @@ use crate::execution::node_map::NodeMap;
 use crate::pg::executor::interception::{self, NextRow};
 use crate::pg::executor::{ExecNode, Slot};
 use crate::pg::node::Ref;
-use crate::pg::pg_sys::{ModifyTableState, Oid, PlanState, QueryDesc, TupleTableSlot};
+use crate::pg::pg_sys::{CmdType, ModifyTableState, Oid, PlanState, QueryDesc, TupleTableSlot};
 use crate::pg::types::encoding;
 use pgrx::pg_guard;
 
@@ -28,10 +28,17 @@ thread_local! {
     static WATCHES: NodeMap<Watch> = const { NodeMap::new() };
 }
 
-/// Before an INSERT first runs.
+/// The query's own INSERT, or else the first one in its CTEs.
+fn insertion(query: Ref<QueryDesc>) -> Option<Ref<ModifyTableState>> {
+    let executor = query.executor()?;
+    let mut all = query.root_node().and_then(ExecNode::downcast).into_iter().chain(executor.modifying_ctes());
+    all.find(|modify| modify.operation == CmdType::CMD_INSERT)
+}
+
+/// Before a query that may insert rows first runs.
 #[pg_guard]
 pub extern "C-unwind" fn watch(query: Ref<QueryDesc>) {
-    let Some(modify) = query.root_node().and_then(ExecNode::downcast::<ModifyTableState>) else { return };
+    let Some(modify) = insertion(query) else { return };
     let Some(source) = modify.exec_node().outer() else { return };
     let target = modify.root_target();
     let table = target.open_table();
@@ -78,7 +85,7 @@ extern "C-unwind" fn observe(node: *mut PlanState, row: &Slot) {
 
 /// The table and the key of all rows that a watched query has inserted.
 pub fn get(query: Ref<QueryDesc>) -> Option<(Oid, Key)> {
-    let watch = NodeMap::get(&WATCHES, query.root_node()?.outer()?.raw())?;
+    let watch = NodeMap::get(&WATCHES, insertion(query)?.exec_node().outer()?.raw())?;
     let watch = watch.borrow();
     Some((watch.table, watch.values.only()?))
 }

@@ -3,7 +3,7 @@
 //! A statement reaches a shard as exactly one such query, whether it was routed here, forwarded or divided into fragments.
 
 use super::clock::{self, Stopwatch};
-use super::key::{self, Key};
+use super::key::{self, Key, KeyValues};
 use super::store::{self, Tenant};
 use super::window::Counts;
 use super::{inserted_key, settings};
@@ -61,18 +61,17 @@ pub fn before_run(query: Ref<QueryDesc>) -> Option<Measurement> {
     }
     let is_first = !query.already_executed;
     let assigned_key = key::assigned(query);
-    if is_first && query.operation == CmdType::CMD_INSERT && assigned_key.is_none() && key::carrier(query).is_none() {
+    let may_insert = query.operation == CmdType::CMD_INSERT || has_modifying_cte(query);
+    if is_first && may_insert && assigned_key.is_none() && key::carrier(query).is_none() {
         inserted_key::watch(query);
     }
-    // Foreign key checks and actions belong to the statement that has caused them.
-    let counts_query = is_first && !has_modifying_cte(query) && !backend::in_foreign_key_query();
-    Some(Measurement { stopwatch: Stopwatch::start(), counts_query, assigned_key })
+    Some(Measurement { stopwatch: Stopwatch::start(), counts_query: is_first && !writes(query), assigned_key })
 }
 
-/// Before ExecutorFinish, which completes data-modifying CTEs. Only then are their shards known. Raises nothing.
+/// Before ExecutorFinish, which fires the AFTER triggers of a write, and completes data-modifying CTEs. Raises nothing.
 #[inline]
 pub fn before_finish(query: Ref<QueryDesc>) -> Option<Measurement> {
-    if !has_modifying_cte(query) || !is_measurable() {
+    if !writes(query) || !is_measurable() {
         return None;
     }
     Some(Measurement { stopwatch: Stopwatch::start(), counts_query: true, assigned_key: key::assigned(query) })
@@ -80,8 +79,17 @@ pub fn before_finish(query: Ref<QueryDesc>) -> Option<Measurement> {
 
 #[inline]
 fn is_measurable() -> bool {
-    // A portal can be closed in a failed subtransaction, where the catalog cannot be read.
-    settings::is_tracking() && server::in_transaction() && !process::is_parallel_worker()
+    // A portal can be closed in a failed subtransaction, where the catalog cannot be read. The time of parallel workers, and of
+    // foreign key checks and actions, is part of the query that has caused them.
+    settings::is_tracking()
+        && server::in_transaction()
+        && !process::is_parallel_worker()
+        && !backend::in_foreign_key_query()
+}
+
+#[inline]
+fn writes(query: Ref<QueryDesc>) -> bool {
+    query.operation != CmdType::CMD_SELECT || has_modifying_cte(query)
 }
 
 #[inline]
@@ -92,6 +100,10 @@ fn has_modifying_cte(query: Ref<QueryDesc>) -> bool {
 /// After the stage has succeeded.
 #[pg_guard]
 pub extern "C-unwind" fn record(query: Ref<QueryDesc>, measurement: &Measurement) {
+    // Nested queries may have replaced the key, which the next stage needs.
+    if let Some((table, key)) = measurement.assigned_key {
+        KeyValues::One(key).assign(query, table);
+    }
     let mut accesses = ACCESSES.take();
     find_accesses(query, &mut accesses);
     if !accesses.is_empty() {

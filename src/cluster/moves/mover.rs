@@ -46,6 +46,7 @@ const SETTINGS: [(&CStr, &CStr); 10] = [
 #[unsafe(no_mangle)]
 pub extern "C-unwind" fn orochi_shard_mover_main(argument: Datum) {
     worker::begin_as(((argument.value() >> 32) as u32).into(), (argument.value() as u32).into());
+    worker::mark_as_own();
     let fixed = OWN_SETTINGS.iter().filter(|(name, _)| ![c"search_path", c"lock_timeout"].contains(name));
     worker::set(&Vec::from_iter(fixed.copied()));
     if !progress::claim() {

@@ -89,6 +89,12 @@ impl Executor {
         }
     }
 
+    /// The nodes of a started query's data-modifying CTEs.
+    pub fn modifying_ctes(self) -> impl Iterator<Item = Ref<pg_sys::ModifyTableState>> {
+        // SAFETY: the list is null or has initialized `ModifyTableState`s, which live as long as the query.
+        unsafe { NodeList::new(self.es_auxmodifytables).iter().map(|node| Ref::of(node.raw())) }
+    }
+
     /// `None` outside a planned statement, as in COPY.
     pub fn statement(self) -> Option<Ref<PlannedStmt>> {
         // SAFETY: a plan outlives its execution.

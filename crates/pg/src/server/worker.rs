@@ -85,8 +85,13 @@ pub fn is_own() -> bool {
     IS_OWN.load(Ordering::Relaxed)
 }
 
-fn connect(database: Option<pg_sys::Oid>, flags: u32) {
+/// Makes [`is_own`] true for a worker that [`begin_as`] has connected.
+pub fn mark_as_own() {
     IS_OWN.store(true, Ordering::Relaxed);
+}
+
+fn connect(database: Option<pg_sys::Oid>, flags: u32) {
+    mark_as_own();
     install_signal_handlers();
     // SAFETY: called once, in a background worker that was registered for a database connection.
     unsafe {
