@@ -15,7 +15,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 from benches.common import figures
@@ -43,7 +43,8 @@ WORKLOADS = {
     "transaction": (TRANSACTION, "prepared", 1),
     "forwarded transaction": (TRANSACTION, "prepared", 2),
 }
-BACKENDS = "SELECT pid FROM pg_stat_activity WHERE application_name = 'pgbench' OR usename = 'orochi_node'"
+CLIENTS = "SELECT pid FROM pg_stat_activity WHERE application_name = 'pgbench'"
+BACKENDS = CLIENTS + " OR usename = 'orochi_node'"
 
 
 @contextmanager
@@ -62,7 +63,12 @@ def paused_pgbench(server: Server, script: str, protocol: str) -> Iterator[subpr
 
 
 def cpu_nanoseconds(backends: list[str]) -> int:
-    return sum(int(Path(f"/proc/{pid}/schedstat").read_text().split()[0]) for pid in backends)
+    total = 0
+    for pid in backends:
+        # A background worker may have closed its connection.
+        with suppress(FileNotFoundError, ProcessLookupError):
+            total += int(Path(f"/proc/{pid}/schedstat").read_text().split()[0])
+    return total
 
 
 def measure(cluster: Cluster, name: str, pairs: int) -> list[float]:
@@ -70,7 +76,7 @@ def measure(cluster: Cluster, name: str, pairs: int) -> list[float]:
     script, protocol, node = WORKLOADS[name]
     with ExitStack() as stack:
         sessions = [stack.enter_context(closing(server.connect())) for server in cluster.servers]
-        process.wait_until(lambda: not any(ok(session, BACKENDS) for session in sessions), 60, "earlier sessions end")
+        process.wait_until(lambda: not any(ok(session, CLIENTS) for session in sessions), 60, "earlier sessions end")
         pgbench = stack.enter_context(paused_pgbench(cluster.servers[node - 1], script, protocol))
         backends = [pid for session in sessions for pid, in ok(session, BACKENDS)]
 
@@ -98,7 +104,7 @@ def measure(cluster: Cluster, name: str, pairs: int) -> list[float]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--pairs", type=int, default=settings.size(5, 110), help="of turns, for each workload")
+    parser.add_argument("--pairs", type=int, default=settings.size(5, 100), help="of turns, for each workload")
     parser.add_argument("--only", nargs="+", choices=list(WORKLOADS), default=list(WORKLOADS))
     arguments = parser.parse_args()
     missed = False

@@ -164,7 +164,7 @@ pub unsafe extern "C-unwind" fn executor_run(
         #[cfg(not(feature = "pg18"))]
         run_stage(query, move || next(query, direction, count, once));
         if let Some(measurement) = &measurement {
-            tracking::record(Ref::of(query), measurement);
+            tracking::after_stage(Ref::of(query), measurement);
         }
     }
 }
@@ -175,7 +175,7 @@ pub unsafe extern "C-unwind" fn executor_finish(query: *mut QueryDesc) {
         let measurement = if query_counters::is_active() { tracking::before_finish(Ref::of(query)) } else { None };
         run_stage(query, move || finish_query(query));
         if let Some(measurement) = &measurement {
-            tracking::record(Ref::of(query), measurement);
+            tracking::after_stage(Ref::of(query), measurement);
         }
         if query_counters::is_active() {
             query_counters::count_shards(Ref::of(query));

@@ -151,9 +151,10 @@ def test_the_page_names_a_hot_tenant_within_a_minute(installation, browser):
 
         def is_named():
             cells = top_tenant()
-            return cells and cells[0] == hot[0] and 35 <= int(cells[-1].strip(" %")) <= 65
+            return cells and cells[0] == hot[0] and 25 <= int(cells[-1].strip(" %")) <= 75
         with tenant_load(servers, hot):
             process.wait_until(is_named, 60, "the page names the tenant with half of the load", 2)
             hot[0] = MARKUP
             process.wait_until(is_named, 60, "the page names the next one", 2)
         assert "INSERT INTO sales VALUES ($1, $2)" in browser.text("statements") and "public.sales" in browser.text("shard_load")
+        assert servers[0].query("SELECT query FROM orochi.stat_statements WHERE query ~ 'orochi_internal|orochi_part'") == []

@@ -2,11 +2,12 @@
 
 import contextlib
 import json
+import time
 from decimal import Decimal
 
 import pytest
 
-from harness import monitoring, process, settings
+from harness import machines, monitoring, process, settings
 from harness.cluster import Cluster
 from harness.monitoring import MARKUP
 from harness.session import ok, perform
@@ -201,8 +202,9 @@ def test_a_hot_tenant_is_found_among_more_keys_than_fit(session):
     ok(session, """DO $$ DECLARE key int; BEGIN FOR i IN 1..6000 LOOP
         key := CASE WHEN i > 2000 AND i % 4 = 0 THEN -1 ELSE i END; PERFORM FROM s.orders WHERE tenant = key; END LOOP; END $$""")
     tenants = ok(session, "SELECT key, reads FROM orochi.stat_tenants ORDER BY reads DESC")
-    assert tenants[0][0] == "-1" and 500 < int(tenants[0][1]) <= 1000
-    assert len(tenants) <= 2 * 512 and ok(session, TOTALS) == [("6000", "0")]
+    # A session this busy is sampled.
+    assert tenants[0][0] == "-1" and 300 < int(tenants[0][1]) < 1700
+    assert len(tenants) <= 2 * 512 and int(ok(session, TOTALS)[0][0]) == pytest.approx(6000, rel=0.25)
 
 
 @pytest.mark.slow
@@ -243,7 +245,7 @@ def test_time_excludes_nested_queries_and_other_nodes(session):
         CREATE FUNCTION s.touch(t bigint) RETURNS int LANGUAGE plpgsql AS 'BEGIN UPDATE s.orders SET total = 1 WHERE tenant = t; RETURN 1; END'""")
     reset(session)
     ok(session, f"SELECT s.touch({inner}), s.touch({remote}) FROM s.orders WHERE tenant = {outer}")
-    times = {key: float(time) for key, time in ok(session, "SELECT key, exec_time FROM orochi.stat_tenants")}
+    times = {key: float(spent) for key, spent in ok(session, "SELECT key, exec_time FROM orochi.stat_tenants")}
     assert times[outer] < min(times[inner], times[remote])
     assert round(Decimal(ok(session, "SELECT sum(share) FROM orochi.stat_tenants")[0][0]), 3) == 1
 
@@ -378,3 +380,32 @@ def test_the_rebalancer_separates_hot_shards(session):
     assert ok(session, "SELECT node FROM orochi.stat_tenants ORDER BY 1") == [("1",), ("2",)]
     assert ok(session, "SELECT query FROM orochi.stat_statements WHERE query ~ 'orochi_internal|json_agg'") == []
     assert ok(session, plan) == []
+
+
+@pytest.mark.slow
+def test_the_background_rebalancer_distrusts_a_short_observation(pair, session):
+    ok(session, "INSERT INTO s.orders SELECT generate_series(1, 50)")
+    ok(session, "SELECT orochi.move_shard('s.orders', shard, 1) FROM generate_series(0, 3) shard")
+    moved = "SELECT count(*) FROM orochi.shards WHERE node = 2"
+    with configured(pair, "orochi.rebalance_strategy", "by_size_and_load"), configured(pair, "orochi.rebalance_interval", "1s"):
+        time.sleep(4)
+        assert ok(session, moved) == [("0",)]
+        # Without any load, size decides.
+        reset(session)
+        process.wait_until(lambda: ok(session, moved) == [("2",)], 60, "the background rebalancer moves two shards", 0.2)
+
+
+@pytest.mark.slow
+@pytest.mark.deadline
+def test_standbys_count_and_report(installation, copies):
+    with Cluster(installation, size=2, config={**machines.CONFIG, "orochi.machine": "local", "orochi.failover_timeout": "60s"}) as cluster:
+        primary = cluster.start().servers[0]
+        primary.query("CREATE TABLE orders (tenant int); SELECT orochi.create_distributed_table('orders', 'tenant', 2)")
+        with contextlib.closing(primary.connect()) as session:
+            local, remote = (keys_on(session, node, "orders")[0] for node in (1, 2))
+        standby = monitoring.add_standby(primary, copies)
+        primary.wait_for_replay(standby)
+        for server, key in ((primary, local), (standby, local), (primary, remote)):
+            server.query(f"SELECT FROM orders WHERE tenant = {key}")
+        for server in (*cluster.servers, standby):
+            assert server.query(TENANTS) == sorted([(local, "2", "0"), (remote, "1", "0")])

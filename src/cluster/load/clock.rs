@@ -31,15 +31,18 @@ impl Stopwatch {
         Self { started: now(), excluded_before: EXCLUDED.get() }
     }
 
-    /// Returns the nanoseconds that no nested stopwatch has taken, and excludes them from the enclosing ones.
+    /// The nanoseconds since the start that have not been excluded.
     #[inline]
-    pub fn stop(self, now: u64) -> u64 {
-        let elapsed = now.saturating_sub(self.started);
-        let nested = EXCLUDED.get() - self.excluded_before;
-        let own = elapsed.saturating_sub(nested);
-        EXCLUDED.set(EXCLUDED.get() + own);
-        own
+    pub fn read(self, now: u64) -> u64 {
+        let excluded = EXCLUDED.get() - self.excluded_before;
+        now.saturating_sub(self.started).saturating_sub(excluded)
     }
+}
+
+/// Takes time that has been accounted for from all running stopwatches.
+#[inline]
+pub fn exclude(nanoseconds: u64) {
+    EXCLUDED.set(EXCLUDED.get() + nanoseconds);
 }
 
 /// Runs `wait`, whose time no query is charged for.
@@ -49,6 +52,6 @@ pub fn excluding<R>(wait: impl FnOnce() -> R) -> R {
     }
     let stopwatch = Stopwatch::start();
     let result = wait();
-    stopwatch.stop(now());
+    exclude(stopwatch.read(now()));
     result
 }

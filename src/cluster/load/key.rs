@@ -177,6 +177,14 @@ pub(super) fn assigned(query: Ref<QueryDesc>) -> Option<(Oid, Key)> {
     if ASSIGNED_TO.get() == query.raw() { ASSIGNED_KEY.get() } else { None }
 }
 
+/// Gives a query back what [`assigned`] has returned for it. Raises nothing.
+#[inline]
+pub(super) fn reassign(query: Ref<QueryDesc>, assigned: &(Oid, Key)) {
+    if ASSIGNED_TO.replace(query.raw()) != query.raw() {
+        ASSIGNED_KEY.set(Some(*assigned));
+    }
+}
+
 /// The key expressions of a statement that is being planned. They are constants and parameters, which the planner does not modify.
 #[derive(Clone, Copy)]
 pub struct PlannedKey {

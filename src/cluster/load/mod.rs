@@ -2,7 +2,8 @@
 //!
 //! Each server counts the work on its own shards. A tenant is a value of a distribution column.
 //!
-//! - Counting: [`tracking`] measures queries with the [`clock`]. [`key`] and [`inserted_key`] find their tenant.
+//! - Counting: [`tracking`] measures queries with the [`clock`], and records those that [`sampling`] selects.
+//!   [`key`] and [`inserted_key`] find their tenant.
 //! - Shared memory: [`store`], with the [`heavy_hitters`] that decide what it keeps, and the [`window`] of each entry.
 //! - Reading: [`gather`] asks all servers. [`shards`], [`tenants`] and [`statements`] combine their answers, for the views in [`sql`].
 //! - [`tables`]: the distributed tables and the reader's privileges. [`statement_text`]: compares and redacts SQL.
@@ -12,6 +13,7 @@ mod gather;
 mod heavy_hitters;
 mod inserted_key;
 pub mod key;
+mod sampling;
 mod settings;
 pub mod shards;
 mod sql;

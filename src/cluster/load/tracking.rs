@@ -3,10 +3,10 @@
 //! A statement reaches a shard as exactly one such query, whether it was routed here, forwarded or divided into fragments.
 
 use super::clock::{self, Stopwatch};
-use super::key::{self, Key, KeyValues};
+use super::key::{self, Key};
 use super::store::{self, Tenant};
 use super::window::Counts;
-use super::{inserted_key, settings};
+use super::{inserted_key, sampling, settings};
 use crate::cluster::metadata::definition::Distribution;
 use crate::cluster::metadata::placement;
 use crate::cluster::metadata::shard_pruning::DistributionKey;
@@ -26,6 +26,14 @@ pub struct Measurement {
     /// Each query is counted in one of its stages. The others only add time.
     counts_query: bool,
     assigned_key: Option<(Oid, Key)>,
+}
+
+/// A measurement, multiplied by the number that it stands for.
+#[derive(Clone, Copy)]
+struct Sample {
+    now: u64,
+    queries: u64,
+    nanoseconds: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -79,12 +87,8 @@ pub fn before_finish(query: Ref<QueryDesc>) -> Option<Measurement> {
 
 #[inline]
 fn is_measurable() -> bool {
-    // A portal can be closed in a failed subtransaction, where the catalog cannot be read. The time of parallel workers, and of
-    // foreign key checks and actions, is part of the query that has caused them.
-    settings::is_tracking()
-        && server::in_transaction()
-        && !process::is_parallel_worker()
-        && !backend::in_foreign_key_query()
+    // The time of parallel workers, and of foreign key checks and actions, is part of the query that has caused them.
+    settings::is_tracking() && !process::is_parallel_worker() && !backend::in_foreign_key_query()
 }
 
 #[inline]
@@ -97,17 +101,31 @@ fn has_modifying_cte(query: Ref<QueryDesc>) -> bool {
     field!(query.plannedstmt).is_some_and(|plan| plan.hasModifyingCTE)
 }
 
-/// After the stage has succeeded.
-#[pg_guard]
-pub extern "C-unwind" fn record(query: Ref<QueryDesc>, measurement: &Measurement) {
+/// After the stage has succeeded. Unguarded: it owns nothing.
+#[inline]
+pub fn after_stage(query: Ref<QueryDesc>, measurement: &Measurement) {
     // Nested queries may have replaced the key, which the next stage needs.
-    if let Some((table, key)) = measurement.assigned_key {
-        KeyValues::One(key).assign(query, table);
+    if let Some(assigned) = &measurement.assigned_key {
+        key::reassign(query, assigned);
+    }
+    let now = clock::now();
+    let nanoseconds = measurement.stopwatch.read(now);
+    if let Some(weight) = sampling::weight(now, nanoseconds) {
+        let queries = if measurement.counts_query { weight } else { 0 };
+        record(query, measurement, &Sample { now, queries, nanoseconds: nanoseconds * weight });
+    }
+}
+
+#[pg_guard]
+extern "C-unwind" fn record(query: Ref<QueryDesc>, measurement: &Measurement, sample: &Sample) {
+    // A portal can be closed in a failed subtransaction, where the catalog cannot be read.
+    if !server::in_transaction() {
+        return;
     }
     let mut accesses = ACCESSES.take();
     find_accesses(query, &mut accesses);
     if !accesses.is_empty() {
-        charge(query, measurement, &accesses);
+        charge(query, measurement, sample, &accesses);
     }
     ACCESSES.set(accesses);
 }
@@ -126,12 +144,12 @@ fn find_accesses(query: Ref<QueryDesc>, accesses: &mut Vec<Access>) {
     accesses.dedup_by_key(|access| access.shard.id);
 }
 
-fn charge(query: Ref<QueryDesc>, measurement: &Measurement, accesses: &[Access]) {
-    let now = clock::now();
-    let nanoseconds = measurement.stopwatch.stop(now);
+fn charge(query: Ref<QueryDesc>, measurement: &Measurement, sample: &Sample, accesses: &[Access]) {
+    let Sample { now, queries, nanoseconds } = *sample;
+    clock::exclude(nanoseconds);
     let counts = |is_write: bool, nanoseconds: u64| Counts {
-        reads: u64::from(measurement.counts_query && !is_write),
-        writes: u64::from(measurement.counts_query && is_write),
+        reads: if is_write { 0 } else { queries },
+        writes: if is_write { queries } else { 0 },
         nanoseconds,
     };
     let key = measurement.assigned_key.or_else(|| key::planned(query)).or_else(|| inserted_key::get(query));

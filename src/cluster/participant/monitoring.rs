@@ -5,7 +5,6 @@
 
 use super::is_internal;
 use crate::cluster::failover::fence::ADMITTED_APPLICATIONS;
-use crate::cluster::metadata::map;
 use crate::pg::node::{Ref, child, set};
 use crate::pg::pg_sys::{NodeTag, Query};
 use crate::pg::server::{session_settings, worker};
@@ -45,10 +44,7 @@ fn is_protocol(query: Ref<Query>, text: &CStr) -> bool {
 
 /// The statements of a user's function are the user's, on whichever node it runs. So are those of a job.
 fn is_own(query: Ref<Query>) -> bool {
-    statement::is_deparsed(query.stmt_location)
-        || worker::is_own()
-        || is_internal()
-        || !map::is_absent() && is_administrative_session()
+    statement::is_deparsed(query.stmt_location) || worker::is_own() || is_internal() || is_administrative_session()
 }
 
 /// Whether this is a session of Raft, `health()` or `orochi_ctl`.
