@@ -125,7 +125,7 @@ def tenant_load(servers, hot):
         with contextlib.closing(server.connect()) as session:
             for number in itertools.takewhile(lambda _: not done.is_set(), itertools.count()):
                 shop = hot[0] if number % 2 else f"shop {number // 2 % 2000}"
-                ok(session, "INSERT INTO sales VALUES (%(shop)s, %(id)s); SELECT FROM sales WHERE shop = %(shop)s AND id = %(id)s", {"shop": shop, "id": number})
+                ok(session, "INSERT INTO sales VALUES (%s, %s); SELECT FROM sales WHERE shop = %s AND id = %s", (shop, number) * 2)
     with ThreadPoolExecutor(len(servers)) as pool:
         clients = [pool.submit(client, server) for server in servers]
         try:

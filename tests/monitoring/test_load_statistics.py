@@ -70,12 +70,13 @@ def miscounted(session, paths, table="s.orders"):
     wrong = []
     for node in (1, 2):
         key = keys_on(session, node, table)[0]
+        number = f"orochi.get_shard_for_value('{table}', {key})"
         for statement, (reads, writes) in paths.items():
             ok(session, "SELECT orochi.reset_load_stats()")
             for _ in range(REPEATS):
                 ok(session, statement.format(key=key))
             expected = (str(reads * REPEATS), str(writes * REPEATS))
-            shard = f"SELECT reads, writes FROM orochi.stat_shards WHERE node = {node} AND shard = orochi.get_shard_for_value('{table}', {key}) AND exec_time > 0"
+            shard = f"SELECT reads, writes FROM orochi.stat_shards WHERE (node, shard, exec_time > 0) = ({node}, {number}, true)"
             found = ok(session, TENANTS), ok(session, shard), ok(session, TOTALS)
             if found != ([(key, *expected)], [expected], [expected]):
                 wrong.append((node, statement, found))
@@ -308,10 +309,12 @@ def test_steps_of_a_write_are_not_listed(pair, session):
 @pytest.mark.slow
 def test_statement_privileges(pair, session):
     pair.query("SELECT 1 AS confidential", node=2)
+    ok(session, "SELECT 1, 2, 3 AS " + "truncated" * 10)
     with contextlib.closing(pair.connect(user="guest")) as guest:
         ok(guest, "SELECT 1, 2 AS own")
         seen = "SELECT DISTINCT role_name, query FROM orochi.stat_statements ORDER BY 1"
         assert ok(guest, seen) == [("guest", "SELECT $1, $2 AS own"), ("postgres", "<insufficient privilege>")]
+        assert guest.notices == []
         ok(session, "GRANT pg_read_all_stats TO guest")
         assert ("postgres", "SELECT $1 AS confidential") in ok(guest, seen)
         ok(session, "REVOKE SELECT ON pg_stat_statements FROM PUBLIC")

@@ -121,7 +121,8 @@ fn read_locally() -> Vec<LocalStatement> {
             statistics,
         }
     };
-    rows.into_iter().map(convert).collect()
+    // The lexer's notice about a long identifier would quote another role's statement.
+    server::with_setting(c"client_min_messages", Some(c"error"), || rows.into_iter().map(convert).collect())
 }
 
 fn shorten(mut text: String, limit: usize) -> String {
