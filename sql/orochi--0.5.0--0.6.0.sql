@@ -4,6 +4,9 @@ CREATE FUNCTION orochi.set_part_schema(table_name regclass, schema_name text) RE
     LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'set_part_schema_wrapper';
 COMMENT ON FUNCTION orochi.set_part_schema(regclass, text) IS 'keeps the chunks and shards of a table in another schema, or with NULL in its own';
 
+CREATE FUNCTION orochi_internal.table_lock_request(request text) RETURNS text
+    LANGUAGE c VOLATILE STRICT PARALLEL UNSAFE AS 'MODULE_PATHNAME', 'table_lock_request_wrapper';
+
 CREATE FUNCTION orochi.columnstore_handler(internal) RETURNS index_am_handler
     LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'columnstore_handler_wrapper';
 COMMENT ON FUNCTION orochi.columnstore_handler(internal) IS 'columnstore index access method handler';

@@ -6,7 +6,7 @@ use crate::cluster::ddl::unsharded::materialized;
 use crate::cluster::ddl::utility::{
     adapt, alter_table, classification, drop_index, indexes, only, repeated, statements,
 };
-use crate::cluster::ddl::{dump, is_here, partitions, write_pause};
+use crate::cluster::ddl::{dump, is_here, partitions, table_locks, write_pause};
 use crate::cluster::executor::write;
 use crate::cluster::sequences::ddl::parking;
 use crate::cluster::transaction::snapshot::release;
@@ -149,6 +149,10 @@ impl Call {
         let statement = if self.read_only && is_here() { unsafe { statement.copy_unguarded() } } else { statement };
         if self.intercept(statement) {
             return;
+        }
+        if table_locks::may_concern(statement.tag()) && !self.is_subcommand() && !cluster::metadata::map::is_absent() {
+            self.require_reserve();
+            table_locks::before(statement.node());
         }
         let Some(statement) = self.rewrite(statement) else { return };
         self.check(statement);

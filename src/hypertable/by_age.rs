@@ -134,7 +134,7 @@ impl ChunkFilter {
             return false;
         }
         let lock = format!("LOCK TABLE {}", relations::sql_name(hypertable));
-        call_propagation::with_lock_retries(hypertable, || spi::run(&lock));
+        call_propagation::with_exclusive_lock(hypertable, || true, || spi::run(&lock));
         let end = self.all_spans(hypertable).iter().map(|span| span.last.saturating_add(1)).max();
         end.map(|end| with_hypertable(hypertable, |table, column| Horizon::advance(table, column, end))).is_some()
     }
@@ -247,7 +247,8 @@ fn drop_chunks(call: Frame) -> SetOfIterator<'static, String> {
         if !filter.prepare_aggregates(arguments.hypertable) || !filter.prepare_mirror(arguments.hypertable) {
             return Vec::new();
         }
-        call_propagation::with_lock_retries(arguments.hypertable, || {
+        let has_chunks = || !filter.all_spans(arguments.hypertable).is_empty();
+        call_propagation::with_exclusive_lock(arguments.hypertable, has_chunks, || {
             let mut names = filter.drop(arguments.hypertable);
             let remote = filter.on_other_nodes(arguments.hypertable, "drop_own_chunks");
             if !remote.is_empty() {

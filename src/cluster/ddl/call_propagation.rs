@@ -1,7 +1,7 @@
 //! Propagates calls of table-management functions to the other nodes. A no-op for local tables.
 
-use super::SYSTEM;
 use super::ddl_propagation::{self, AllNodes};
+use super::{SYSTEM, table_locks};
 use crate::cluster::metadata::definition::Distribution;
 use crate::pg::error::OrRaise;
 use crate::pg::pg_sys::Oid;
@@ -37,9 +37,20 @@ pub fn lock_ddl(table: Oid) {
     drop(nodes(table));
 }
 
-/// Runs code that locks a table node by node. A reader may lock the nodes in another order, so it yields and is repeated.
-pub fn with_lock_retries<R>(table: Oid, mut body: impl FnMut() -> R) -> R {
-    if nodes(table).is_some() { lock_retry::yielding_to_readers(body) } else { body() }
+/// Runs code that locks a table exclusively on several nodes, if `needs_lock` says so.
+///
+/// During an upgrade it locks them one by one. A reader may lock them in another order, so it yields and is repeated.
+pub fn with_exclusive_lock<R>(table: Oid, needs_lock: impl FnOnce() -> bool, mut body: impl FnMut() -> R) -> R {
+    if nodes(table).is_none() {
+        return body();
+    }
+    if !table_locks::are_supported() {
+        return lock_retry::yielding_to_readers(body);
+    }
+    if needs_lock() {
+        table_locks::lock_table(table, LockMode::AccessExclusive);
+    }
+    body()
 }
 
 /// Copies a provider's labels on a table to the other nodes.

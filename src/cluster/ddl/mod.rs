@@ -3,6 +3,7 @@
 //! - [`key`]: the distribution column. [`group`]: co-location groups. [`value`]: the shard of a value.
 //! - [`conversion`]: from local to distributed and back. [`partitions`], [`unsharded`]: other layouts.
 //! - [`utility`]: utility statements, which [`ddl_propagation`] runs on all nodes. [`call_propagation`]: the same for function calls.
+//! - [`table_locks`]: takes their locks on all nodes at once.
 //! - [`recreate`]: deparses objects. [`schema_sync`]: copies them to a joining node.
 //! - [`replication`], [`dump`], [`shard_hiding`]: make the nodes look like one server to these features.
 //! - [`sql`], [`status`], [`health`]: SQL functions and the health check.
@@ -22,6 +23,7 @@ mod schema_sync;
 pub mod shard_hiding;
 mod sql;
 mod status;
+pub mod table_locks;
 pub mod unsharded;
 pub mod utility;
 mod value;

@@ -36,10 +36,14 @@ pub fn set(table: Oid, name: Option<&str>) {
         .raise();
     }
     let name = name.map(|name| server::with_system_names(|| prepare_schema(name)));
-    call_propagation::with_lock_retries(table, || {
-        schema::choose(table, name.as_deref()).or_raise();
-        call_propagation::share_labels(table, label::PART_SCHEMA);
-    });
+    call_propagation::with_exclusive_lock(
+        table,
+        || true,
+        || {
+            schema::choose(table, name.as_deref()).or_raise();
+            call_propagation::share_labels(table, label::PART_SCHEMA);
+        },
+    );
 }
 
 /// Returns the name as PostgreSQL truncates it. A part has its table's privileges, so all roles may use a new schema.

@@ -22,6 +22,7 @@ fn create_distributed_table(
     let request = GroupRequest::new(shard_count, colocate_with.0);
     // The DDL lock precedes table locks.
     server::require_owner_of(table_name.0);
+    super::table_locks::lock_for_conversion(table_name.0);
     let nodes = AllNodes::begin().or_raise();
     server::with_system_names(|| {
         let table = table_name.0;
@@ -41,6 +42,7 @@ fn create_distributed_table(
 fn create_reference_table(table_name: RegClass) {
     server::forbid_if_read_only(c"orochi.create_reference_table()");
     server::require_owner_of(table_name.0);
+    super::table_locks::lock_for_conversion(table_name.0);
     let nodes = AllNodes::begin().or_raise();
     server::with_system_names(|| {
         let table = table_name.0;
@@ -59,6 +61,7 @@ fn create_reference_table(table_name: RegClass) {
 fn undistribute_table(table_name: RegClass) {
     server::forbid_if_read_only(c"orochi.undistribute_table()");
     server::require_owner_of(table_name.0);
+    super::table_locks::lock_for_conversion(table_name.0);
     let nodes = AllNodes::begin().or_raise();
     let open = OpenRel::owned(table_name.0, LockMode::AccessShare);
     if Distribution::of(table_name.0).is_none() {

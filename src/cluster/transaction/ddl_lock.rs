@@ -70,7 +70,8 @@ pub fn acquire_for_restore_point() -> Result<(), OrochiError> {
     lock(&[DDL])
 }
 
-fn lock_node(map: &ClusterMap) -> NodeId {
+/// The node that grants these locks.
+pub fn lock_node(map: &ClusterMap) -> NodeId {
     map.nodes.iter().map(|node| node.id).min().unwrap_or(map.me)
 }
 

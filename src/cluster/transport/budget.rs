@@ -331,7 +331,7 @@ pub fn register() {
 }
 
 /// Sessions that have waited for a share for longer than this.
-fn waiting_for(time: Duration) -> Vec<i32> {
+pub fn waiting_for(time: Duration) -> Vec<i32> {
     let before = workers::now() - time.as_micros() as i64;
     let slots = AREA.get().filter(|shares| shares.waiting.load(Relaxed) > 0).map_or(&[][..], Shares::slots);
     let late = slots.iter().filter(|slot| slot.ticket.load(Acquire) > 0 && slot.since.load(Relaxed) < before);

@@ -119,7 +119,7 @@ impl Dependents {
             self.readers.iter().for_each(|reader| sealed::exclude_late_writers(reader));
         }
         let lock = format!("LOCK TABLE {}", sql_name(self.table));
-        call_propagation::with_lock_retries(self.table, || spi::run(&lock));
+        call_propagation::with_exclusive_lock(self.table, || true, || spi::run(&lock));
     }
 
     /// Before chunks expire. A write to a joined table since [`Self::precompute`] counts as later than the sealing.

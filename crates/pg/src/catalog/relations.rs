@@ -93,10 +93,30 @@ pub fn sql_name(relation: Oid) -> String {
 }
 
 pub fn may_select(relation: Oid) -> bool {
+    has_any_privilege(relation, pg_sys::ACL_SELECT)
+}
+
+/// Whether the current user's privileges allow LOCK TABLE in any mode.
+pub fn may_lock(relation: Oid) -> bool {
+    #[cfg(any(feature = "pg15", feature = "pg16"))]
+    const MAINTAIN: u32 = 0;
+    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+    const MAINTAIN: u32 = pg_sys::ACL_MAINTAIN;
+    has_any_privilege(relation, pg_sys::ACL_UPDATE | pg_sys::ACL_DELETE | pg_sys::ACL_TRUNCATE | MAINTAIN)
+}
+
+pub fn may_truncate(relation: Oid) -> bool {
+    has_any_privilege(relation, pg_sys::ACL_TRUNCATE)
+}
+
+pub fn may_create_trigger(relation: Oid) -> bool {
+    has_any_privilege(relation, pg_sys::ACL_TRIGGER)
+}
+
+fn has_any_privilege(relation: Oid, privileges: u32) -> bool {
     // SAFETY: a catalog lookup that takes and returns plain values.
     unsafe {
-        pg_sys::pg_class_aclcheck(relation, server::current_user(), pg_sys::ACL_SELECT as _)
-            == pg_sys::AclResult::ACLCHECK_OK
+        pg_sys::pg_class_aclcheck(relation, server::current_user(), privileges as _) == pg_sys::AclResult::ACLCHECK_OK
     }
 }
 

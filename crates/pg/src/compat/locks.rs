@@ -53,6 +53,15 @@ pub fn writers(tag: &LOCKTAG) -> Vec<Holder> {
     }
 }
 
+/// The transaction of an entry in the lock table.
+pub(crate) fn transaction_of(entry: &pg_sys::LockInstanceData) -> pg_sys::VirtualTransactionId {
+    #[cfg(any(feature = "pg15", feature = "pg16"))]
+    let transaction = pg_sys::VirtualTransactionId { backendId: entry.backend, localTransactionId: entry.lxid };
+    #[cfg(not(any(feature = "pg15", feature = "pg16")))]
+    let transaction = entry.vxid;
+    transaction
+}
+
 /// `None` once the transaction has ended.
 pub fn holder_of(xid: TransactionId) -> Option<Holder> {
     writers(&tag(LockTagType::LOCKTAG_TRANSACTION, xid.into(), 0)).pop()
@@ -61,6 +70,11 @@ pub fn holder_of(xid: TransactionId) -> Option<Holder> {
 /// Whether this transaction holds ROW EXCLUSIVE on a relation.
 pub fn holds_row_exclusive(relation: Oid) -> bool {
     holds(relation, pg_sys::RowExclusiveLock)
+}
+
+/// Whether this transaction holds this mode on a relation, or a stronger one.
+pub fn holds_at_least(relation: Oid, mode: crate::LockMode) -> bool {
+    (mode as u32..=pg_sys::AccessExclusiveLock).any(|mode| holds(relation, mode))
 }
 
 /// Whether this transaction has locked a relation in any mode.

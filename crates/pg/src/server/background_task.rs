@@ -219,7 +219,7 @@ impl BackgroundTask {
     }
 }
 
-fn copy_text(target: &mut [c_char], text: &CStr) {
+pub(crate) fn copy_text(target: &mut [c_char], text: &CStr) {
     for (target, byte) in target.iter_mut().zip(text.to_bytes_with_nul()) {
         *target = *byte as c_char;
     }

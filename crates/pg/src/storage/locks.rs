@@ -135,6 +135,18 @@ pub fn try_lock_relation(relation: Oid, mode: LockMode) -> bool {
     unsafe { pg_sys::ConditionalLockRelationOid(relation, mode.raw()) }
 }
 
+/// Makes the current subtransaction the owner of the locks that `body` takes or releases, instead of the running statement.
+/// So a later statement can release them.
+pub fn owned_by_subtransaction<R>(body: impl FnOnce() -> R) -> R {
+    // SAFETY: a transaction has a resource owner. After an error, the abort resets the current one.
+    let before =
+        unsafe { std::ptr::replace(&raw mut pg_sys::CurrentResourceOwner, pg_sys::CurTransactionResourceOwner) };
+    let result = body();
+    // SAFETY: the running statement's owner still exists.
+    unsafe { pg_sys::CurrentResourceOwner = before };
+    result
+}
+
 /// `pg_advisory_unlock_all()`.
 pub fn release_session_advisory_locks() {
     // SAFETY: the lock method exists, and no relation relies on its locks.

@@ -2,7 +2,9 @@
 
 pub mod buffer_hints;
 pub mod disk_usage;
+pub mod lock_gate;
 pub mod lock_mode;
+pub mod lock_status;
 pub mod locks;
 pub mod prewarm;
 pub mod read_ahead;

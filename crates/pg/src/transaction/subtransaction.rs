@@ -7,27 +7,32 @@ use std::ffi::c_int;
 
 /// Runs `body` in a subtransaction that is rolled back on ERROR. Cancellation and termination are rethrown.
 pub fn attempt<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
-    run(body, true, is_no_interrupt)
+    run(body, |_| true, is_no_interrupt)
 }
 
 /// Like [`attempt`], but catches only one SQLSTATE.
 pub fn catch<R>(sqlstate: PgSqlErrorCode, body: impl FnOnce() -> R) -> Option<R> {
-    run(body, true, |found| found == sqlstate).ok()
+    run(body, |_| true, |found| found == sqlstate).ok()
 }
 
 /// Like [`catch`], for several SQLSTATEs.
 pub fn catch_any<R>(sqlstates: &[PgSqlErrorCode], body: impl FnOnce() -> R) -> Result<R, Failure> {
-    run(body, true, |found| sqlstates.contains(&found))
+    run(body, |_| true, |found| sqlstates.contains(&found))
 }
 
 /// Runs a read-only `body` in a subtransaction that is rolled back, to release its locks. Errors are rethrown.
 pub fn releasing_locks<R>(body: impl FnOnce() -> R) -> R {
-    run(body, false, |_| false).unwrap_or_else(|failure| failure.raise_as("a subtransaction failed".into()))
+    run(body, |_| false, |_| false).unwrap_or_else(|failure| failure.raise_as("a subtransaction failed".into()))
 }
 
 /// Rethrows an error of `body` after rolling it back, so that whoever catches it can continue the transaction.
 pub fn atomically<R>(body: impl FnOnce() -> R) -> R {
-    run(body, true, |_| false).unwrap_or_else(|failure| failure.raise_as("a subtransaction failed".into()))
+    run(body, |_| true, |_| false).unwrap_or_else(|failure| failure.raise_as("a subtransaction failed".into()))
+}
+
+/// The same, and also rolls back if `body` returns an `Err`.
+pub fn unless_err<T, E>(body: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+    run(body, Result::is_ok, |_| false).unwrap_or_else(|failure| failure.raise_as("a subtransaction failed".into()))
 }
 
 /// The `lock_timeout` of a probe.
@@ -40,7 +45,7 @@ const PROBE_LOCK_TIMEOUT_MS: c_int = 20;
 pub fn probe<R>(body: impl FnOnce() -> R) -> Result<R, Failure> {
     // SAFETY: only the main thread uses the setting, which is restored below.
     let before = unsafe { std::ptr::replace(&raw mut pg_sys::LockTimeout, PROBE_LOCK_TIMEOUT_MS) };
-    let result = capture::catch(|| run(body, false, is_no_interrupt));
+    let result = capture::catch(|| run(body, |_| false, is_no_interrupt));
     // SAFETY: only the main thread uses the setting.
     unsafe { pg_sys::LockTimeout = before };
     result.unwrap_or_else(|caught| caught.rethrow())
@@ -51,7 +56,11 @@ pub fn is_locked(failure: &Failure) -> bool {
     failure.sqlstate == PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE
 }
 
-fn run<R>(body: impl FnOnce() -> R, keep: bool, catches: impl Fn(PgSqlErrorCode) -> bool) -> Result<R, Failure> {
+fn run<R>(
+    body: impl FnOnce() -> R,
+    keep: fn(&R) -> bool,
+    catches: impl Fn(PgSqlErrorCode) -> bool,
+) -> Result<R, Failure> {
     // SAFETY: a transaction is running. The memory context and resource owner are restored below.
     let (memory, owner) = unsafe {
         let before = (pg_sys::CurrentMemoryContext, pg_sys::CurrentResourceOwner);
@@ -61,7 +70,7 @@ fn run<R>(body: impl FnOnce() -> R, keep: bool, catches: impl Fn(PgSqlErrorCode)
     };
     let result = capture::catch(|| {
         let value = body();
-        if keep {
+        if keep(&value) {
             // SAFETY: ends the subtransaction begun above. If a callback fails, as for an unreachable node, it stays open.
             unsafe { pg_sys::ReleaseCurrentSubTransaction() };
         }
@@ -69,7 +78,7 @@ fn run<R>(body: impl FnOnce() -> R, keep: bool, catches: impl Fn(PgSqlErrorCode)
     });
     // SAFETY: ends the subtransaction begun above.
     unsafe {
-        if !keep || result.is_err() {
+        if !result.as_ref().is_ok_and(keep) {
             pg_sys::RollbackAndReleaseCurrentSubTransaction();
         }
         pg_sys::MemoryContextSwitchTo(memory);

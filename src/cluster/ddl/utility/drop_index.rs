@@ -13,10 +13,13 @@ use crate::pg::node::{nodes, parse_tree};
 use crate::pg::server::{self, core_settings, process};
 use crate::pg::transaction::{state, subtransaction};
 use crate::pg::{check_for_interrupts, spi};
-use std::ffi::CStr;
+use std::ffi::CString;
 use std::time::{Duration, Instant};
 
-const LOCK_TIMEOUT: &CStr = c"100ms";
+/// Every second attempt waits twice as long, every fourth one four times as long, and so on. So overlapping transactions cannot defeat
+/// all attempts, while most remain brief.
+const LOCK_TIMEOUT_MILLISECONDS: u32 = 100;
+const MAX_DOUBLINGS: u32 = 4;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Executes the statement if it is for such an index; true if it is done.
@@ -35,8 +38,14 @@ pub extern "C-unwind" fn concurrently(statement: UtilityPlan, origin: Origin) ->
     server::forbid_if_read_only(c"DROP INDEX");
     let (name, timeout) = (name_of(index).unwrap_or_default(), core_settings::lock_timeout());
     let (text, start) = (format!("DROP INDEX IF EXISTS {name}"), Instant::now());
-    let drop_index = || server::with_setting(c"lock_timeout", Some(LOCK_TIMEOUT), || spi::run(&text));
-    while let Err(failure) = subtransaction::attempt(drop_index) {
+    let drop_index = |attempt: u64| {
+        let milliseconds = LOCK_TIMEOUT_MILLISECONDS << attempt.trailing_zeros().min(MAX_DOUBLINGS);
+        server::with_setting(c"lock_timeout", CString::new(milliseconds.to_string()).ok().as_deref(), || {
+            spi::run(&text)
+        })
+    };
+    for attempt in 1.. {
+        let Err(failure) = subtransaction::attempt(|| drop_index(attempt)) else { break };
         if !subtransaction::is_locked(&failure) || !timeout.is_zero() && start.elapsed() >= timeout {
             failure.raise_as(format!("could not drop index {name}"));
         }

@@ -1,14 +1,14 @@
 //! Propagates CREATE INDEX CONCURRENTLY. [`concurrent_index`] builds the index on each node.
 //!
-//! The invalid index is created on one node at a time: holding the table's lock on two would deadlock with writers, which lock their own
-//! node first. One transaction then validates it everywhere, so that no node relies on a unique index for which another found duplicates.
+//! One transaction creates the invalid index on all nodes. Without [`table_locks`], it takes one for each node, because holding the table's
+//! lock on two would deadlock with writers. A last transaction validates it everywhere, so that no node relies on a unique index for which another found duplicates.
 
 use super::maintenance::{self, Maintenance};
 use super::{generated_names, named};
 use crate::cluster::ddl::conversion::obstacles;
 use crate::cluster::ddl::ddl_propagation::{self, AllNodes};
 use crate::cluster::ddl::recreate::table_ddl;
-use crate::cluster::ddl::{SYSTEM, TARGET, unsharded};
+use crate::cluster::ddl::{SYSTEM, TARGET, table_locks, unsharded};
 use crate::cluster::metadata::definition::{self, Distribution};
 use crate::cluster::metadata::map;
 use crate::cluster::transport;
@@ -21,7 +21,7 @@ use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::{c_string, field};
 use crate::pg::pg_sys::Oid;
 use crate::pg::types::regclass::RegClass;
-use crate::pg::{server, spi};
+use crate::pg::{LockMode, server, spi};
 use pgrx::prelude::*;
 use pgrx::spi::quote_literal;
 
@@ -88,18 +88,21 @@ fn create_whole(build: &ConcurrentBuild, table: Oid, is_unnamed: bool) -> Result
 }
 
 fn create_sharded(build: &ConcurrentBuild, table: Oid, is_unnamed: bool) -> Result<(), OrochiError> {
+    let is_locked_everywhere = table_locks::are_supported();
+    table_locks::lock_table(table, LockMode::ShareRowExclusive);
     let nodes = AllNodes::begin()?;
     let Some(index) = ddl_propagation::here(|| build.define_on_parent()) else { return Ok(()) };
     if is_unnamed {
         generated_names::avoid_other_nodes(index)?;
     }
     let nodes = nodes.map_or_else(Vec::new, |nodes| nodes.others().map(|link| link.node().id).collect());
-    build.complete(index, OtherNodes { table, nodes, build: None })
+    build.complete(index, OtherNodes { table, nodes, is_locked_everywhere, build: None })
 }
 
 struct OtherNodes {
     table: Oid,
     nodes: Vec<map::NodeId>,
+    is_locked_everywhere: bool,
     build: Option<Maintenance>,
 }
 
@@ -116,7 +119,9 @@ impl Peers for OtherNodes {
         let only = operator_schemas::wrap(index, only.unwrap_or_default());
         let only = format!("{only}; {}", set_valid_statement(index, false));
         self.nodes.iter().try_for_each(|node| {
-            build.commit();
+            if !self.is_locked_everywhere {
+                build.commit();
+            }
             ddl_propagation::run_on(&*transport::to(*node)?, &only, SYSTEM)
         })
     }

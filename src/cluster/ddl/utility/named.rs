@@ -139,7 +139,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    fn of(relation: Oid) -> Self {
+    pub fn of(relation: Oid) -> Self {
         if Distribution::of(relation).is_some() {
             Self::Table
         } else if partition::topmost(relation).is_some_and(|table| Distribution::of(table).is_some()) {

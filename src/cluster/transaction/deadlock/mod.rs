@@ -3,10 +3,10 @@
 //! Each node's maintenance worker collects the wait-for edges of all nodes and cancels the victims among its own
 //! sessions. Victim selection ([`graph`]) is deterministic, so all nodes agree.
 
-mod graph;
+pub mod graph;
 
 use super::waits;
-use crate::cluster::metadata::map::{self, ClusterMap, Node, NodeId};
+use crate::cluster::metadata::map::{self, ClusterMap, Node, NodeId, Version};
 use crate::cluster::transport::{self, budget, failover};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database};
@@ -28,13 +28,19 @@ const UNREACHABLE_NODE_BACKOFF: Duration = Duration::from_secs(5);
 const WAITS: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = pg_catalog.current_database())";
 
 /// A node's edges. The lock for chunk creation is released before its transaction ends, so its waiters count only while
-/// the chunk maker is blocked.
+/// the chunk maker is blocked. New waits do not count: DDL that waits at its gates forms brief cycles, and resolves them itself.
 const REPORT: &str = "SELECT 'link ' || link FROM orochi_internal.links() link
     UNION ALL SELECT pg_catalog.format('wait %s %s %s', a.pid, blocker, (extract(epoch FROM a.xact_start) * 1000000)::bigint)
     FROM pg_catalog.pg_stat_activity a, pg_catalog.unnest(pg_catalog.pg_blocking_pids(a.pid)) blocker
     WHERE a.wait_event_type = 'Lock' AND a.datname = pg_catalog.current_database()
+        AND a.pid IN (SELECT pid FROM pg_catalog.pg_locks WHERE waitstart < pg_catalog.clock_timestamp() - interval '200 ms')
         AND (NOT EXISTS (SELECT FROM pg_catalog.pg_locks l WHERE l.pid = a.pid AND NOT l.granted AND l.classid = 'pg_catalog.pg_class'::pg_catalog.regclass AND l.locktype = 'object')
             OR EXISTS (SELECT FROM pg_catalog.pg_stat_activity m WHERE m.backend_type = 'orochi chunk maker' AND m.wait_event_type = 'Lock'))";
+
+/// The waiters that are preferred as victims. Older nodes would choose other ones.
+const DDL_WAITERS: &str =
+    " UNION ALL SELECT 'ddl ' || pid FROM pg_catalog.pg_locks WHERE NOT granted AND locktype = 'relation'
+    AND mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')";
 
 thread_local! {
     /// The victims of the previous run. Nodes are queried one after the other, so a cycle may be spurious and has to be
@@ -58,6 +64,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
         !database::is_other_than(&map.database) && (waits::has_stalled() || spi::one::<bool>(WAITS, &[]) == Some(true))
     };
     if !server::transaction(has_waiters) {
+        SUSPECTS.take();
         return Ok(JobReport::default());
     }
     let victims = failover::without_waiting(|| collect(context, &map)).victims();
@@ -93,7 +100,8 @@ fn collect(context: &JobContext, map: &ClusterMap) -> Report {
 }
 
 fn query_node(map: &ClusterMap, node: NodeId, report: &mut Report) -> Result<(), OrochiError> {
-    for line in transport::node_query::run(map, node, REPORT, &[])? {
+    let ddl_waiters = if map.cluster_version >= Version::V4 { DDL_WAITERS } else { "" };
+    for line in transport::node_query::run(map, node, &format!("{REPORT}{ddl_waiters}"), &[])? {
         report.add(node, &line);
     }
     Ok(())
