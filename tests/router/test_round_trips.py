@@ -150,3 +150,14 @@ def test_clients_find_their_node(cluster, key):
     with closing(owner.connect(cluster.database)) as session:
         ok(session, f"SET search_path = routed; SELECT tally({key})")
         assert ok(session, "SELECT l FROM orochi_internal.links() l WHERE l ^@ (pg_backend_pid() || ' ')") == []
+
+
+@pytest.mark.slow
+def test_count_of_a_write_that_nothing_precedes(routed):
+    """Its plan is cached, and a read has begun the transaction and sent the context. All copies must report the same count."""
+    ok(routed, """CREATE FUNCTION add_kind() RETURNS int LANGUAGE sql AS
+        'SELECT count(*) FROM tags; INSERT INTO kinds VALUES (99) RETURNING id'""")
+    for _ in range(3):
+        ok(routed, "BEGIN")
+        assert ok(routed, "SELECT add_kind()") == [("99",)]
+        ok(routed, "ROLLBACK")

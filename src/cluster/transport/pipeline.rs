@@ -131,8 +131,9 @@ impl Link {
         control: Option<String>,
         send: impl FnOnce() -> bool,
     ) -> Result<(), WaitError> {
+        let preceding = usize::from(context.is_some()) + pending.len() + usize::from(control.is_some());
         if let Some(statement) = &*self.running.borrow() {
-            statement.set_preceding(usize::from(context.is_some()) + pending.len() + usize::from(control.is_some()));
+            statement.set_preceding(preceding);
         }
         let connection = &self.connection;
         let parse = |message: String| CString::new(message).is_ok_and(|text| connection.prepare(c"", &text));
@@ -149,6 +150,10 @@ impl Link {
             && (!autocommit::is_undecided() || self.level.get() == 0 || parse(Message::Finish.to_sql()))
             && (!self.may_idle_with_portal() || parse(Message::ClosePortal.to_sql()))
             && connection.sync();
+        // Otherwise its rows would come as one result, with none that marks its end.
+        if is_sent && preceding == 0 {
+            connection.set_single_row_mode();
+        }
         self.is_just_sent.set(true);
         if is_sent { Ok(()) } else { Err(WaitError::Lost) }
     }
