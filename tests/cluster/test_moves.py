@@ -277,6 +277,15 @@ def test_move_never_waits_for_its_caller(nodes, session):
 
 
 @pytest.mark.slow
+def test_moves_chosen_by_shard_status(nodes, session):
+    create(session, KINDS["heap"])
+    ok(session, "SET statement_timeout = '2min'")
+    before = ok(session, "SELECT shard, node % 3 + 1 FROM orochi.shard_status('t') WHERE shard < 3")
+    ok(session, "SELECT orochi.move_shard('t', shard, node % 3 + 1) FROM orochi.shard_status('t') WHERE shard < 3")
+    assert ok(session, "SELECT shard, node FROM orochi.shard_status('t') WHERE shard < 3 AND state = 'active'") == before
+
+
+@pytest.mark.slow
 def test_cancel_timeout_and_failure(nodes, session):
     create(session, KINDS["heap"])
     source = placement(nodes.servers[0], "t", 0)

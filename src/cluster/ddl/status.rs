@@ -6,6 +6,7 @@ use crate::cluster::metadata::map::{self, NodeId};
 use crate::cluster::transport;
 use crate::pg::catalog::label::CLUSTER_TABLES;
 use crate::pg::error::{OrRaise, OrochiError};
+use crate::pg::transaction::subtransaction;
 use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, spi};
 use const_format::formatcp;
@@ -55,9 +56,16 @@ fn shard_status(
     'static,
     (name!(shard, i32), name!(node, i32), name!(rows, Option<i64>), name!(bytes, Option<i64>), name!(state, String)),
 > {
-    let open = OpenRel::table(table_name.0, LockMode::AccessShare);
+    // The statement may go on to move a shard, which waits for all locks on the table.
+    TableIterator::new(subtransaction::releasing_locks(|| status_rows(table_name.0)))
+}
+
+type StatusRow = (i32, i32, Option<i64>, Option<i64>, String);
+
+fn status_rows(table: pg_sys::Oid) -> Vec<StatusRow> {
+    let open = OpenRel::table(table, LockMode::AccessShare);
     let name = open.rel().sql_name();
-    let Some(Distribution::Hash { shards, group }) = Distribution::of(table_name.0) else {
+    let Some(Distribution::Hash { shards, group }) = Distribution::of(table) else {
         OrochiError::WrongObject { what: format!("table {name} is not hash-distributed") }.raise()
     };
     drop(open);
@@ -80,8 +88,7 @@ fn shard_status(
         };
         (shard, *node as i32, size.map(|size| size.0), size.map(|size| size.1), state.to_owned())
     };
-    let rows: Vec<_> = (0..).zip(&places).map(row).collect();
-    TableIterator::new(rows)
+    (0..).zip(&places).map(row).collect()
 }
 
 /// The nodes of all shards that the map of the cluster knows.
