@@ -3,6 +3,7 @@
     make bench NAME=order-entry SIZE=full
 
 Six clients have one warehouse each, and connect to its owner or to the next node. The sides take turns with the same random inputs.
+`cte` compares a writable CTE with a transaction of its two parts, both from another node.
 The settings are those of cluster_speed.py, without autovacuum.
 Exits with 1 if a consistency condition fails or, at full size, if a ratio is above its limit.
 """
@@ -19,6 +20,9 @@ from harness.server import Server
 CLIENTS_PER_NODE = 2
 #: With the clients on the owner, and on another node.
 LIMITS = {"prepared": (1.6, 3.0), "unprepared": (1.8, 3.3), "procedures": (1.8, 2.3), "policy": (2.2, 5.0)}
+#: The works that repeat one short transaction.
+SHORT = {"policy": workload.BY_POLICY} | {
+    f"{transaction.name}-{mode}": transaction for transaction in (workload.WRITABLE_CTE, workload.CTE_PARTS) for mode in ("prepared", "unprepared")}
 
 
 def load(sides: Sides) -> list[list[int]]:
@@ -48,13 +52,13 @@ def load(sides: Sides) -> list[list[int]]:
 def pgbench(server: Server, warehouses: list[int], work: str, transactions: int, seed: int) -> None:
     choice = " ".join(f"WHEN :client_id = {client} THEN {w}" for client, w in enumerate(warehouses))
     scripts = []
-    for transaction in [workload.BY_POLICY] if work == "policy" else workload.MIX:
+    for transaction in [SHORT[work]] if work in SHORT else workload.MIX:
         file = server.root / f"{transaction.name}-{warehouses[0]}.sql"
         file.write_text(f"\\set w CASE {choice} END\n{transaction.call() if work == 'procedures' else transaction.script()}\n")
         scripts += ["-f", f"{file}@{transaction.weight}"]
     # Each run includes the logins and the first plans of its sessions, so short transactions need more repetitions.
-    count = transactions * {"policy": 10, "procedures": 2}.get(work, 1)
-    server.run("pgbench", "-n", "-M", "simple" if work == "unprepared" else "prepared", "-c", len(warehouses), "-t", count,
+    count = transactions * (10 if work in SHORT else 2 if work == "procedures" else 1)
+    server.run("pgbench", "-n", "-M", "simple" if work.endswith("unprepared") else "prepared", "-c", len(warehouses), "-t", count,
                f"--random-seed={seed}", *scripts, "-h", "127.0.0.1", "-p", server.port, "-U", "tenant" if work == "policy" else "postgres",
                "postgres", timeout=1800)
 
@@ -74,16 +78,34 @@ def measure(entries: list[Server], warehouses: list[list[int]], work: str, trans
     return cpu_seconds(servers) - before
 
 
+def compare_cte(sides: Sides, warehouses: list[list[int]], transactions: int, turns: int) -> bool:
+    """Returns whether the CTE costs more than its parts."""
+    nodes = sides.cluster.servers
+    missed = False
+    for mode in "prepared", "unprepared":
+        runs = [(entries, f"{form}-{mode}") for entries in ([sides.plain] * 3, nodes[1:] + nodes[:1]) for form in ("cte", "parts")]
+        seconds = [[measure(entries, warehouses, work, transactions, turn) for entries, work in runs] for turn in range(turns)]
+        plain_cte, plain_parts, cte, parts = map(sum, zip(*seconds, strict=True))
+        missed |= cte > parts
+        print(f"cte, {mode}: {cte / parts:.2f} of its parts (limit 1.0); relative to one server, the CTE {cte / plain_cte:.2f} "
+              f"and its parts {parts / plain_parts:.2f}; one server took {plain_cte:.1f} s and {plain_parts:.1f} s", flush=True)
+        sides.settle()
+    return missed
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--transactions", type=int, default=settings.size(30, 1000), help="per client and turn")
     parser.add_argument("--turns", type=int, default=settings.size(1, 3))
-    parser.add_argument("--only", nargs="+", choices=list(LIMITS), default=list(LIMITS))
+    parser.add_argument("--only", nargs="+", choices=[*LIMITS, "cte"], default=[*LIMITS, "cte"])
     arguments = parser.parse_args()
     missed = False
     with Sides(scratch.installation()) as sides:
         warehouses, nodes = load(sides), sides.cluster.servers
         for work in arguments.only:
+            if work == "cte":
+                missed |= compare_cte(sides, warehouses, arguments.transactions, arguments.turns)
+                continue
             layouts = [sides.plain] * 3, nodes, nodes[1:] + nodes[:1]
             turns = [[measure(entries, warehouses, work, arguments.transactions, turn) for entries in layouts] for turn in range(arguments.turns)]
             plain, owner, other = map(sum, zip(*turns, strict=True))

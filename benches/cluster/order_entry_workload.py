@@ -17,9 +17,10 @@ SCHEMA = """
     CREATE TABLE stock (w int, i int, quantity int, ytd int, info text, PRIMARY KEY (w, i));
     CREATE INDEX ON orders (w, d, c, o);
     CREATE TABLE notes (w int, id int, views int, PRIMARY KEY (w, id));
+    CREATE TABLE visits (w int, number bigserial, note int, seconds int, PRIMARY KEY (w, number));
     CREATE ROLE tenant LOGIN; GRANT ALL ON notes TO tenant;
     ALTER TABLE notes ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON notes USING (w = current_setting('app.tenant')::int)"""
-SHARDED = ("warehouse", "district", "customer", "history", "orders", "new_order", "order_line", "stock", "notes")
+SHARDED = ("warehouse", "district", "customer", "history", "orders", "new_order", "order_line", "stock", "notes", "visits")
 ROWS = f"""
     INSERT INTO item SELECT i, md5(i::text), 1 + mod(i, 99) FROM generate_series(1, {ITEMS}) i;
     INSERT INTO warehouse SELECT w, 'warehouse', 0.1, 0 FROM unnest(%s) w;
@@ -66,7 +67,8 @@ class Transaction:
         return "".join(f"\\set {name} random(1, {largest})\n" for name, largest in self.inputs.items())
 
     def script(self) -> str:
-        lines = [sql + (" \\gset" if _RESULT.search(sql) else ";") for sql in ("BEGIN", *self.statements, "COMMIT")]
+        statements = ["BEGIN", *self.statements, "COMMIT"] if len(self.statements) > 1 else self.statements
+        lines = [sql + (" \\gset" if _RESULT.search(sql) else ";") for sql in statements]
         return self.draw() + "\n".join(lines)
 
     def call(self) -> str:
@@ -118,3 +120,8 @@ BY_POLICY = Transaction("policy", 1, {"id": 1000}, [
     "SELECT set_config('app.tenant', :w::text, true)",
     "SELECT views FROM notes WHERE id = :id",
     "UPDATE notes SET views = views + 1 WHERE id = :id"])
+_VIEW = "UPDATE notes SET views = views + 1 WHERE w = :w AND id = :id"
+_VISIT = {"id": 1000, "seconds": 100_000}
+#: The same writes as one statement, and as a transaction.
+WRITABLE_CTE = Transaction("cte", 1, _VISIT, [f"WITH n AS ({_VIEW} RETURNING w, id) INSERT INTO visits (w, note, seconds) SELECT w, id, :seconds FROM n"])
+CTE_PARTS = Transaction("parts", 1, _VISIT, [_VIEW, "INSERT INTO visits (w, note, seconds) VALUES (:w, :id, :seconds)"])

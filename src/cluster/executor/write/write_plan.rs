@@ -5,7 +5,7 @@ use crate::cluster::metadata::definition::Distribution;
 use crate::cluster::planner::deparse::template::DELIMITER;
 use crate::pg::error::OrochiError;
 use crate::pg::node::{Command, NodeList, NodeRef, Ref};
-use crate::pg::pg_sys::Query;
+use crate::pg::pg_sys::{Oid, Query};
 use Strategy::*;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,6 +45,8 @@ pub struct WritePlan {
     pub omitted: Vec<i16>,
     /// The command of a forwarded statement with writable CTEs. `statement` is then one of its writes, with the columns of the result.
     pub outer_command: Option<Command>,
+    /// The tables that the other writes of such a statement modify.
+    pub other_targets: Vec<Oid>,
 }
 
 pub fn cte_name(position: usize) -> String {
@@ -66,6 +68,7 @@ impl WritePlan {
             ctes: Vec::new(),
             omitted: Vec::new(),
             outer_command: None,
+            other_targets: Vec::new(),
         }
     }
 
@@ -81,13 +84,14 @@ impl WritePlan {
         let template = self.template.iter().flat_map(|template| template.split(DELIMITER)).map(tree::string);
         let [expressions, ctes] = [&self.expressions, &self.ctes].map(|nodes| NodeList::of(nodes.iter().copied()));
         let subject = NodeList::of([self.statement.node(), tree::string(&self.distribution.to_string())]);
-        NodeList::of_lists([subject, numbers, NodeList::of(template), expressions, ctes])
+        let other_targets = NodeList::of_oids(self.other_targets.iter().copied());
+        NodeList::of_lists([subject, numbers, NodeList::of(template), expressions, ctes, other_targets])
     }
 
     /// The inverse of [`Self::encode`]. The result points into `encoded`.
     pub fn decode(encoded: NodeList) -> Result<Self, OrochiError> {
         let invalid = || OrochiError::Internal("invalid ClusterWrite plan".into());
-        let [subject, numbers, template, expressions, ctes] = Vec::from_iter(encoded.lists())[..] else {
+        let [subject, numbers, template, expressions, ctes, other_targets] = Vec::from_iter(encoded.lists())[..] else {
             return Err(invalid());
         };
         let ([statement, distribution], numbers) = (subject.pair().ok_or_else(invalid)?, numbers.ints());
@@ -112,6 +116,7 @@ impl WritePlan {
             expressions: expressions.to_vec(),
             ctes: ctes.to_vec(),
             outer_command: outer_command.try_into().ok().map(Command::of),
+            other_targets: other_targets.oids(),
             omitted: omitted.iter().map(|column| *column as i16).collect(),
         })
     }

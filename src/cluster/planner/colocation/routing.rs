@@ -9,7 +9,7 @@ use crate::cluster::planner::shippable::hoisting::{Hoisting, in_whole_query};
 use crate::pg::compat;
 use crate::pg::memory::stack;
 use crate::pg::node::{Command, EntryKind, NodeRef, Ref, SubLinkKind, child, children, field, items, nodes};
-use crate::pg::pg_sys::{ArrayExpr, Query, ScalarArrayOpExpr};
+use crate::pg::pg_sys::{self, ArrayExpr, Query, ScalarArrayOpExpr};
 
 /// A statement with more different values is unlikely to be for one node.
 const MAX_VALUES: usize = 64;
@@ -176,8 +176,21 @@ impl Analysis {
         if let Some(constant) = key_value(selected) {
             return (!HOISTING.may_fail(constant.value)).then(|| self.assume(constant));
         }
-        (self.rows(select, facts, &[], false)?.locality(selected) == Some(Locality::Local)).then_some(())
+        (self.rows(select, facts, &[], false)?.locality(without_integer_casts(selected)) == Some(Locality::Local))
+            .then_some(())
     }
+}
+
+/// All integer types have the same hashes, and a cast between them keeps the value or fails.
+fn without_integer_casts(mut value: NodeRef) -> NodeRef {
+    use pg_sys::{F_INT2_INT4, F_INT2_INT8, F_INT4_INT2, F_INT4_INT8, F_INT8_INT2, F_INT8_INT4};
+    let casts = [F_INT2_INT4, F_INT2_INT8, F_INT4_INT2, F_INT4_INT8, F_INT8_INT2, F_INT8_INT4];
+    while let Some((function, arguments)) = value.called_function()
+        && let Some(input) = arguments.only().filter(|_| casts.contains(&function.to_u32()))
+    {
+        value = input;
+    }
+    value
 }
 
 fn output(query: Ref<Query>, number: i16) -> Option<NodeRef> {

@@ -117,7 +117,9 @@ impl Statement {
             values: values
                 .map(|(value, is_array)| KeyFilter { value: plans.plan_expression(value), is_array })
                 .collect(),
-            span: [Span::Insert, Span::Node, Span::Shard].into_iter().find(|known| *known as i32 == span)?,
+            span: [Span::AnyShard, Span::Node, Span::Shard, Span::Remote]
+                .into_iter()
+                .find(|known| *known as i32 == span)?,
             is_bindable: true,
         };
         let options = plan_notes::values(placeholder, Note::Deferred).next()?.cast_signed();

@@ -1,6 +1,8 @@
-//! Caches the plans that forward simple unprepared statements. The literals of a statement for one row become parameters, as they do on the other node.
+//! Caches the plans that forward unprepared statements for one row, or with writable CTEs. Their literals become parameters, as they do
+//! on the other node.
 
 use super::deferred::Planner;
+use super::route::Contents;
 use super::{Routing, has_plain_shards};
 use crate::cluster::metadata::stream;
 use crate::cluster::planner::shippable::literals;
@@ -73,17 +75,21 @@ fn with_literals(
     options: i32,
     plan: &dyn Fn(Ref<Query>, NodeRef) -> Ref<PlannedStmt>,
 ) -> Option<Ref<PlannedStmt>> {
-    let table = nodes!(query.rtable).only()?.cast::<RangeTblEntry>()?.relation()?;
     // EXPLAIN plans within a portal, and shows the literals.
-    if backend::active_portal().is_some()
-        || query.hasSubLinks
-        || !query.cteList.is_null()
-        || !has_plain_shards(table)
-        || stream::is_initial_copy(table)
-        || query.node().contains(&mut |node| is_uncacheable(node) || bound.is_none() && node.as_param().is_some())
+    if backend::active_portal().is_some() {
+        return None;
+    }
+    let tables = cacheable_tables(query)?;
+    let mut is_excluded = |node: NodeRef| {
+        is_uncacheable(node) && !(query.hasModifyingCTE && is_plain_subquery_part(node))
+            || bound.is_none() && node.as_param().is_some()
+    };
+    if tables.iter().any(|table| !has_plain_shards(*table) || stream::is_initial_copy(*table))
+        || query.node().contains(&mut is_excluded)
     {
         return None;
     }
+    let table = *tables.first()?;
     let (generic, mut values) = (query.copy(), Vec::new());
     if bound.is_some() {
         key = key.copy();
@@ -99,13 +105,15 @@ fn with_literals(
         }
     }
     match query.command() {
-        Command::Insert => literals::parameterize_row(generic, &mut values),
+        Command::Insert if !query.hasModifyingCTE => literals::parameterize_row(generic, &mut values),
         _ => literals::parameterize(generic, &mut values),
     }
     values.first()?;
     if key.as_const().is_some() {
         values.push(key);
         key = parameters::placeholder(values.len() as i32, key);
+    } else if query.hasModifyingCTE {
+        key = literals::replace(key, &mut values);
     } else if query.command() == Command::Insert {
         // The row itself decides its node.
         key = key.as_null();
@@ -113,7 +121,10 @@ fn with_literals(
     let signature =
         Signature { table, role: server::current_user(), options, invalidations: invalidation::count_with_functions() };
     let pattern = NodeList::of([generic.node(), key]).node()?;
-    let found = find(&signature, pattern).or_else(|| add(signature, pattern, plan(generic, key)))?;
+    let found = find(&signature, pattern).unwrap_or_else(|| add(signature, pattern, plan(generic, key)));
+    if !is_reusable(found) {
+        return None;
+    }
     // PRIVATE: [planner] Carries a statement's literals in an unused range table entry of its plan.
     // Check: The executor and EXPLAIN ignore such an entry: `InitPlan`, `ExplainPreScanNode`.
     let carrier = make!(
@@ -131,6 +142,24 @@ fn with_literals(
     );
     plan_notes::append(found, Note::Literals, 0);
     Some(found)
+}
+
+/// The one table of a simple statement, or all those of a statement with writable CTEs.
+fn cacheable_tables(query: Ref<Query>) -> Option<Vec<Oid>> {
+    if query.hasModifyingCTE {
+        return Some(Contents::of(query).tables.iter().map(|(.., entry)| entry.relid).collect());
+    }
+    let table = nodes!(query.rtable).only()?.cast::<RangeTblEntry>()?.relation()?;
+    (!query.hasSubLinks && query.cteList.is_null()).then(|| vec![table])
+}
+
+/// What the parts of a statement use to read each other's results.
+fn is_plain_subquery_part(node: NodeRef) -> bool {
+    match node.view() {
+        View::SubLink(_) => true,
+        View::Aggref(call) => catalog::is_builtin(call.aggfnoid),
+        _ => false,
+    }
 }
 
 /// Whether a node may name a user-defined object, which could be renamed.
@@ -159,9 +188,13 @@ fn find(signature: &Signature, pattern: NodeRef) -> Option<Ref<PlannedStmt>> {
     })
 }
 
-/// `None` for a plan that may scan local shards, which later statements would not have locked.
-fn add(signature: Signature, pattern: NodeRef, plan: Ref<PlannedStmt>) -> Option<Ref<PlannedStmt>> {
-    plan.appendRelations.is_null().then_some(())?;
+/// A plan may scan local shards, which later statements would not have locked, or run its CTEs as separate fragments.
+/// It then stays in the cache only so that it is not made again.
+fn is_reusable(plan: Ref<PlannedStmt>) -> bool {
+    plan.appendRelations.is_null() && plan.subplans.is_null()
+}
+
+fn add(signature: Signature, pattern: NodeRef, plan: Ref<PlannedStmt>) -> Ref<PlannedStmt> {
     let memory = Context::top().child(c"Orochi literal plan");
     let entry = memory.run(|| Entry { signature, pattern: pattern.copy(), plan: plan.copy(), memory });
     ENTRIES.with_borrow_mut(|entries| {
@@ -171,7 +204,7 @@ fn add(signature: Signature, pattern: NodeRef, plan: Ref<PlannedStmt>) -> Option
         }
         entries.push(entry);
     });
-    Some(plan)
+    plan
 }
 
 /// Called for every query on a cluster, and raises nothing.

@@ -32,11 +32,13 @@ pub enum Destination {
 /// What a statement needs of the shards of its values.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Span {
-    /// It only inserts, so one plan serves all local shards.
-    Insert,
+    /// One plan serves all local shards: it only inserts, or a trigger may move rows between them.
+    AnyShard,
     Node,
     /// It uses system columns or assigns the key, which is not equivalent across shards.
     Shard,
+    /// Its tables cannot be bound to shards, so it can only be forwarded.
+    Remote,
 }
 
 pub struct Route {
@@ -44,7 +46,7 @@ pub struct Route {
     pub table: Oid,
     pub values: Vec<KeyFilter>,
     pub span: Span,
-    /// The values are known before it starts, and it can run on local shards without fragments.
+    /// The values are known before it starts, and decide how it is planned.
     pub is_bindable: bool,
 }
 
@@ -100,6 +102,8 @@ impl Route {
         let contents = Some(Contents::of(statement)).filter(|contents| !contents.names_shards)?;
         let (mut keys, mut first, mut is_bindable) = (HashMap::new(), None, map.cluster_version >= Version::V3);
         let (mut scans, mut assigns_key) = (false, false);
+        let mut has_chunks = false;
+        let mut may_move_rows = false;
         for &(level, index, entry) in &contents.tables {
             let Some(table) = placement::of(entry.relid) else { continue };
             let command = if index == level.resultRelation { level.command() } else { Command::Select };
@@ -114,32 +118,41 @@ impl Route {
             }
             let key = DistributionKey::of(table.oid)?;
             keys.insert(table.oid, key);
-            is_bindable &= has_plain_shards(table.oid) && !table.is_being_created();
+            is_bindable &= !table.attached.is_empty() && !table.is_being_created();
+            has_chunks |= !has_plain_shards(table.oid);
             scans |= command != Command::Insert;
             assigns_key |= command == Command::Update && level.outputs().any(|entry| entry.resno == key.column);
             if assigns_key && has_resetting_action(table.oid) {
                 return None;
             }
-            // A trigger may change the key, after which RETURNING does not have the routed one.
+            // A trigger may change the key, after which RETURNING has that of another shard. It cannot be on another node.
             let uses_new_rows = !level.returningList.is_null() && (level != statement || level.hasSubLinks);
-            if command == Command::Update && uses_new_rows && before_triggers(table.oid).next().is_some() {
-                return None;
-            }
+            may_move_rows |= command == Command::Update && uses_new_rows && before_triggers(table.oid).next().is_some();
         }
         // The coordinator has routed these rows already.
-        if !scans && contents.tables.iter().all(|(.., entry)| part::version(&entry.name()).is_some()) {
+        if !scans && contents.tables.iter().all(is_part) {
             return None;
         }
+        let needs_one_shard = contents.has_system_columns || assigns_key;
+        if may_move_rows && (needs_one_shard || !statement.hasModifyingCTE) {
+            return None;
+        }
+        // Other writes of such tables are forwarded without their values.
+        is_bindable &= !has_chunks || statement.hasModifyingCTE && !contents.tables.iter().any(is_part);
         let table = first?.oid;
         let key = *keys.get(&table)?;
         let values = match key.constant_value() {
             Some(value) => vec![KeyFilter { value, is_array: false }],
             None => Analysis::new(key, keys).key_values(statement)?,
         };
-        let span = match (contents.has_system_columns || assigns_key, scans) {
-            (true, _) => Span::Shard,
-            (false, true) => Span::Node,
-            (false, false) => Span::Insert,
+        let span = if has_chunks {
+            Span::Remote
+        } else if needs_one_shard {
+            Span::Shard
+        } else if scans && !may_move_rows {
+            Span::Node
+        } else {
+            Span::AnyShard
         };
         let mut route = Self { table, values, span, is_bindable };
         route.is_bindable &= route.is_known_at_start();
@@ -190,7 +203,8 @@ impl Route {
             }
         }
         match (first, is_single, is_local) {
-            (Some(shard), true, true) if self.span != Span::Insert => Destination::Shard(shard),
+            (_, _, true) if self.span == Span::Remote => Destination::Unknown,
+            (Some(shard), true, true) if self.span != Span::AnyShard => Destination::Shard(shard),
             (Some(_), _, true) if self.span != Span::Shard => Destination::Local,
             (Some(_), true, false) => Destination::Remote,
             _ => Destination::Unknown,
@@ -205,6 +219,10 @@ impl Route {
             _ => Routing::Distributed,
         }
     }
+}
+
+fn is_part((.., entry): &Table) -> bool {
+    part::version(&entry.name()).is_some()
 }
 
 /// ON UPDATE SET NULL and SET DEFAULT may send the referencing rows to another shard.

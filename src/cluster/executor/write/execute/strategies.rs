@@ -17,6 +17,7 @@ use crate::cluster::participant::relay;
 use crate::cluster::planner::deparse::template;
 use crate::cluster::transport::codec::Encoder;
 use crate::cluster::transport::parameters;
+use crate::pg::Rel;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{ExecNode, Slot};
 use crate::pg::node::{Command, field};
@@ -40,8 +41,10 @@ pub fn run(
     let fired = target::UserTriggers::of(target.table);
     // A forwarded statement with several writes fires all its triggers on the other node.
     let is_single = plan.outer_command.is_none();
-    if fired.any_deferrable || !is_single {
-        crate::cluster::transaction::expect_deferred_checks();
+    expect_triggers(target.table, &fired, scope);
+    for other in &plan.other_targets {
+        let other = target::open(*other);
+        expect_triggers(other.rel(), &target::UserTriggers::of(other.rel()), scope);
     }
     scope.statement.set(Some(plan.statement));
     let only_inserts = plan.statement.command() == Command::Insert && plan.statement.onConflict.is_null();
@@ -50,7 +53,7 @@ pub fn run(
     if is_single && reports_triggers && relay::is_available() {
         scope.open();
     }
-    if !is_single || plan.runs_queries || fired.any || volatile::checks_observe_changes(target.table) {
+    if plan.runs_queries {
         scope.runs_user_code.set(true);
     }
     if plan.strategy == Strategy::Replicate {
@@ -84,6 +87,16 @@ pub fn run(
         node.executor().add_processed(count);
     }
     scope.leave()
+}
+
+/// Prepares for the triggers and constraints of a table that the statement modifies.
+fn expect_triggers(table: Rel, fired: &target::UserTriggers, scope: &Scope) {
+    if fired.any_deferrable {
+        crate::cluster::transaction::expect_deferred_checks();
+    }
+    if fired.any || volatile::checks_observe_changes(table) {
+        scope.runs_user_code.set(true);
+    }
 }
 
 fn child_rows(node: ExecNode) -> impl Iterator<Item = Row> {

@@ -36,6 +36,8 @@ pub struct OnOwner {
     /// The statement cannot run in parts.
     pub is_required: bool,
     pub is_unsharded: bool,
+    /// It has writable CTEs, whose parts would each take several round trips.
+    pub has_ctes: bool,
     pub rereads_settings: bool,
 }
 
@@ -46,9 +48,9 @@ impl OnOwner {
         is_possible.then(|| tree::as_query(shipped))
     }
 
-    /// A sharded table's sequence has another range of values on each node.
+    /// A sharded table's sequence has other values on each node. Those of the coordinator ascend within a session, so they are preferred.
     pub fn draws_sequences(&self) -> bool {
-        self.is_required || self.is_unsharded
+        self.is_required || self.is_unsharded || self.has_ctes
     }
 
     pub fn evaluates_all(&self, tree: NodeRef) -> bool {

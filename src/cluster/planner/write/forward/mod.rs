@@ -62,6 +62,7 @@ pub fn plan(parts: &[Ref<Query>], key: Option<NodeRef>) -> Result<Option<WritePl
         template: Some(template),
         expressions: std::iter::once(key).chain(parameters).map(planned).collect(),
         outer_command: top.hasModifyingCTE.then(|| top.command()),
+        other_targets: candidate.writes[1..].iter().map(|write| tree::target(*write).relid).collect(),
         ..WritePlan::new(Strategy::Router, candidate.reduce(), candidate.distribution)
     }))
 }
@@ -103,7 +104,12 @@ impl Candidate {
             }
         }
         let is_unsharded = unsharded::is(tree::target(self.writes[0]).relid);
-        let owner = is_current.then_some(OnOwner { is_required, is_unsharded, rereads_settings })?;
+        let owner = is_current.then_some(OnOwner {
+            is_required,
+            is_unsharded,
+            has_ctes: top.hasModifyingCTE,
+            rereads_settings,
+        })?;
         let is_left_to_owner = |insert: Ref<Query>, entry: Ref<TargetEntry>| {
             if serials::is_default(entry, open_target(insert).rel()) {
                 return owner.draws_sequences().then_some(true);
