@@ -6,6 +6,7 @@ use crate::cluster::participant::protocol::{Caller, Origin};
 use crate::cluster::sys::client::row_buffer::TextResult;
 use crate::pg::error::OrochiError;
 use crate::pg::error::report::{InternalQuery, Report};
+use crate::pg::server::setting_changes::Change;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::ffi::CString;
@@ -53,18 +54,30 @@ pub struct Envelope {
     pub steps: Vec<Step>,
 }
 
-/// What follows the steps in a message: the internal query of a failed reply. Versions before 0.6.0 ignore it.
-pub fn trailer(steps: &[Step]) -> InternalQuery {
-    match steps.last() {
-        Some(Step::Reply(Err(report))) => report.internal_query.clone(),
-        _ => InternalQuery::default(),
-    }
+/// What follows the steps in a message, and belongs to its reply. Versions before 0.6.0 ignore it.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Trailer {
+    internal_query: InternalQuery,
+    changed_settings: Vec<Change>,
 }
 
-/// Versions before 0.6.0 send no [`trailer`].
+pub fn trailer(steps: &[Step]) -> Trailer {
+    let mut trailer = Trailer::default();
+    match steps.last() {
+        Some(Step::Reply(Err(report))) => trailer.internal_query = report.internal_query.clone(),
+        Some(Step::Reply(Ok(result))) => trailer.changed_settings = result.changed_settings.clone(),
+        _ => {}
+    }
+    trailer
+}
+
+/// Versions before 0.6.0 send no [`Trailer`].
 pub fn apply_trailer(steps: &mut [Step], trailer: &[u8]) {
-    if let Some(Step::Reply(Err(report))) = steps.last_mut() {
-        report.internal_query = postcard::from_bytes(trailer).unwrap_or_default();
+    let trailer: Trailer = postcard::from_bytes(trailer).unwrap_or_default();
+    match steps.last_mut() {
+        Some(Step::Reply(Err(report))) => report.internal_query = trailer.internal_query,
+        Some(Step::Reply(Ok(result))) => result.changed_settings = trailer.changed_settings,
+        _ => {}
     }
 }
 

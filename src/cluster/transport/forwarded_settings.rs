@@ -8,6 +8,7 @@ use crate::cluster::participant::protocol::Setting;
 use crate::pg::pg_sys::GucSource;
 use crate::pg::server::login_defaults::{self, Defaults};
 use crate::pg::server::parameter::Parameter;
+use crate::pg::server::setting_changes::Change;
 use crate::pg::server::{placeholders, session_settings};
 use std::cell::RefCell;
 use std::ffi::CStr;
@@ -156,6 +157,15 @@ impl Values {
                 .filter(|it| fingerprint == previous_fingerprint && Rc::ptr_eq(&it.placeholders, &placeholders));
             values.insert(unchanged.unwrap_or_else(|| Rc::new(Self::read(knows_scopes, placeholders)))).clone()
         })
+    }
+
+    /// What takes a backend with the `earlier` values to these, for the rest of its transaction.
+    pub fn changes_since(&self, earlier: &Self) -> Vec<Change> {
+        let (old, new) = (&earlier.for_all_statements, &self.for_all_statements);
+        let assigned = new.iter().filter(|setting| !old.contains(setting));
+        let assigned = assigned.map(|it| Change::local(it.name.clone(), Some(it.value.clone()), it.is_privileged));
+        let reset = old.iter().filter(|setting| new.iter().all(|other| other.name != setting.name));
+        assigned.chain(reset.map(|it| Change::local(it.name.clone(), None, it.is_privileged))).collect()
     }
 
     fn read(knows_scopes: bool, placeholders: Rc<[String]>) -> Self {

@@ -12,7 +12,7 @@ use std::ffi::{CString, c_int};
 
 pub type Receiver = fn(Vec<Change>);
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Change {
     pub name: String,
     /// `None` for RESET.
@@ -112,6 +112,11 @@ unsafe fn changes_of(record: *mut config_generic, level: c_int) -> Vec<Change> {
 }
 
 impl Change {
+    /// SET LOCAL, or its RESET for `None`.
+    pub fn local(name: String, value: Option<String>, is_privileged: bool) -> Self {
+        Self { name, value, is_local: true, is_privileged }
+    }
+
     pub fn apply(self) {
         super::placeholders::expect(&self.name);
         let to_c = |text| CString::new(text).unwrap_or_default();

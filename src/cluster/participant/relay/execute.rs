@@ -11,7 +11,7 @@ use crate::cluster::sys::text_query::{self, TextQuery};
 use crate::cluster::transport::conversation::{Body, Request};
 use crate::cluster::transport::plans::Shape;
 use crate::cluster::transport::reply::Reply;
-use crate::cluster::transport::{acquire, context};
+use crate::cluster::transport::{acquire, context, forwarded_settings};
 use crate::pg::catalog::name_changes;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
@@ -105,10 +105,16 @@ pub fn run(request: &Request) -> Result<TextResult, OrochiError> {
     let is_internal = request.origin == Origin::Internal;
     let result = session_settings::scoped(!is_internal, || {
         adopt_settings(&session, is_internal);
-        match &session.code_owner {
-            Some(owner) => owner_code::confine(role_oid(Some(owner)), execute),
-            None => execute(),
+        let before = forwarded_settings::Values::get();
+        let mut result = match &session.code_owner {
+            Some(owner) => owner_code::confine(role_oid(Some(owner)), execute)?,
+            None => execute()?,
+        };
+        // The sender's code continues with what the statement's triggers and functions have set.
+        if !is_internal {
+            result.changed_settings = forwarded_settings::Values::get().changes_since(&before);
         }
+        Ok(result)
     });
     if sender != own {
         own.set();

@@ -11,7 +11,7 @@ use crate::cluster::transport::link::{Link, Route};
 use crate::cluster::transport::statement::Statement;
 use crate::cluster::transport::{login, pool};
 use crate::pg::error::OrochiError;
-use crate::pg::server;
+use crate::pg::server::{self, setting_changes};
 use crate::pg::transaction::ids::Xid;
 use crate::pg::transaction::sequence_wal;
 use crate::pg::transaction::state;
@@ -87,6 +87,11 @@ impl Route {
             context: None,
         };
         let _restored = visibility::save_snapshot_in_use();
-        Ok(Rc::new(Statement::finished(peer.call(request)?)))
+        let mut result = peer.call(request)?;
+        for change in std::mem::take(&mut result.changed_settings) {
+            setting_changes::expect();
+            change.apply();
+        }
+        Ok(Rc::new(Statement::finished(result)))
     }
 }

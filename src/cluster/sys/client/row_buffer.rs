@@ -1,6 +1,7 @@
 //! A compact buffer for unread remote rows. libpq needs about 2 kB per row; this needs little more than the text.
 
 use crate::pg::error::OrochiError;
+use crate::pg::server::setting_changes::Change;
 use serde::{Deserialize, Serialize};
 use std::ffi::CStr;
 
@@ -58,6 +59,9 @@ pub struct TextResult {
     rows: usize,
     pub columns: usize,
     pub affected: u64,
+    /// What the statement has set. Not part of the encoding that versions before 0.6.0 expect, so messages carry it separately.
+    #[serde(skip)]
+    pub changed_settings: Vec<Change>,
 }
 
 impl TextResult {
