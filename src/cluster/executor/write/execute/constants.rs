@@ -17,12 +17,20 @@ use crate::pg::pg_sys::{NodeTag, Query, SubLink};
 use crate::pg::transaction::subtransaction;
 
 pub fn fold(statement: Ref<Query>, subqueries: &Subqueries) -> Ref<Query> {
-    tree::as_query(Folder(Some(subqueries)).fold(statement.node(), Context::Always))
+    let folder = Folder { subqueries: Some(subqueries), has_first_row: false };
+    tree::as_query(folder.fold(statement.node(), Context::Always))
+}
+
+/// For RETURNING, when the first row has been written. Its uncorrelated subqueries run only then, whatever later rows set.
+pub fn fold_after_first_row(projection: Ref<Query>, subqueries: &Subqueries) -> Ref<Query> {
+    let folder = Folder { subqueries: Some(subqueries), has_first_row: true };
+    tree::as_query(folder.fold(projection.node(), Context::Always))
 }
 
 /// The shape that [`fold`] will give a statement, without evaluating anything.
 pub fn fold_to_placeholders(statement: Ref<Query>) -> Ref<Query> {
-    tree::as_query(Folder(None).fold(statement.copy().node(), Context::Always))
+    let folder = Folder { subqueries: None, has_first_row: false };
+    tree::as_query(folder.fold(statement.copy().node(), Context::Always))
 }
 
 /// When one server would evaluate an expression.
@@ -38,7 +46,10 @@ enum Context {
 }
 
 #[derive(Clone, Copy)]
-struct Folder<'a>(Option<&'a Subqueries<'a>>);
+struct Folder<'a> {
+    subqueries: Option<&'a Subqueries<'a>>,
+    has_first_row: bool,
+}
 
 impl Folder<'_> {
     fn fold(self, node: NodeRef, context: Context) -> NodeRef {
@@ -60,7 +71,7 @@ impl Folder<'_> {
             _ => context,
         };
         if (context != Context::Failed || node.tag() == T_Param) && is_foldable(node) && !self.is_reread(node) {
-            let Some(subqueries) = self.0 else { return node.as_null() };
+            let Some(subqueries) = self.subqueries else { return node.as_null() };
             let is_optional = match context {
                 Context::Conditional => {
                     !matches!(node.tag(), T_Param | T_SQLValueFunction) && node.any_child(&mut |_| true)
@@ -81,7 +92,10 @@ impl Folder<'_> {
     }
 
     fn is_reread(self, node: NodeRef) -> bool {
-        self.0.is_some_and(|subqueries| subqueries.rereads_settings) && settings::depends_on(node, &Settings::any())
+        let runs_once = self.has_first_row && node.as_sublink().is_some();
+        self.subqueries.is_some_and(|subqueries| subqueries.rereads_settings)
+            && !runs_once
+            && settings::depends_on(node, &Settings::any())
     }
 
     /// Policies are not part of the fragments.

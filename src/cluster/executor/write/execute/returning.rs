@@ -23,7 +23,7 @@ pub fn with_projection(
     write: impl FnOnce(Ref<Query>, Dispatcher, Option<&RowStore>) -> Result<u64, OrochiError>,
 ) -> Result<u64, OrochiError> {
     let list = children!(statement.returningList);
-    let folds_late = list.iter().any(|entry| entry.contains(&mut sees_first_row));
+    let folds_late = list.iter().any(|entry| entry.contains(&mut |node| sees_first_row(node, subqueries)));
     if folds_late {
         set!(statement, returningList = Nil);
     }
@@ -55,7 +55,8 @@ pub fn with_projection(
         if rows.len() == 0 {
             return Ok(());
         }
-        let projection = folded.get_or_init(|| subqueries.keep(constants::fold(projection.copy(), subqueries)));
+        let projection =
+            folded.get_or_init(|| subqueries.keep(constants::fold_after_first_row(projection.copy(), subqueries)));
         subqueries.with(NAME, &rows.take()).run_into(*projection, result)
     };
     dispatcher.scope.open();
@@ -63,8 +64,8 @@ pub fn with_projection(
 }
 
 /// An uncorrelated subquery in RETURNING runs once, after the first row has been written.
-fn sees_first_row(node: NodeRef) -> bool {
-    node.as_query().is_some_and(|query| !query.is_correlated() && volatile::observes_changes(node))
+fn sees_first_row(node: NodeRef, subqueries: &Subqueries) -> bool {
+    node.as_query().is_some_and(|query| !query.is_correlated() && subqueries.observes_changes(node))
 }
 
 fn needs_coordinator(statement: Ref<Query>) -> bool {
