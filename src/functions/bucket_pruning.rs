@@ -5,6 +5,7 @@
 
 use super::buckets::Buckets;
 use super::grid::Grid;
+use crate::cluster::planner::shippable::is_unsafe_for_pruning;
 use crate::hypertable::interval::Unit;
 use crate::hypertable::key::Kind;
 use crate::hypertable::now;
@@ -27,14 +28,17 @@ const ZONE_MARGIN: i64 = 2 * DAY;
 pub unsafe extern "C-unwind" fn add_predicates(root: *mut pg_sys::PlannerInfo, rel: *mut pg_sys::RelOptInfo) {
     // SAFETY: the hook's arguments are valid until planning ends.
     let (root, index) = unsafe { (Ref::of(root), Ref::of(rel).index()) };
-    root.add_implied_conditions(&|condition| implied(root.query(), index, condition).unwrap_or_default());
+    root.add_implied_conditions(&|condition| implied(root, index, condition).unwrap_or_default());
 }
 
 /// What a condition implies for the time column of a table.
-fn implied(query: Ref<Query>, index: i32, condition: NodeRef) -> Option<Vec<NodeRef>> {
-    let (bucket, strategy, bound) = Strategy::of(condition, |operand| BucketCall::of(query, index, operand))?;
+fn implied(root: Planner, index: i32, condition: NodeRef) -> Option<Vec<NodeRef>> {
+    let (bucket, strategy, bound) = Strategy::of(condition, |operand| BucketCall::of(root.query(), index, operand))?;
     let is_subplan = &mut |node: NodeRef| matches!(node.tag(), NodeTag::T_SubPlan | NodeTag::T_AlternativeSubPlan);
     if bound.contains(is_subplan) || !bound.is_row_independent() || Kind::of(bound.result_type()).is_none() {
+        return None;
+    }
+    if is_unsafe_for_pruning(root, bound) {
         return None;
     }
     let lower = (strategy >= Strategy::Equal).then(|| bucket.lower_bound(strategy, bound));

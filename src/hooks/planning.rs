@@ -149,6 +149,11 @@ impl Call {
 
     fn bind(self, routing: Routing) -> *mut PlannedStmt {
         if let Routing::Deferred(placeholder) = routing {
+            // SAFETY: the placeholder is new, and its query has not been planned.
+            unsafe {
+                let calls = snapshot::find_calls(self.query);
+                self.run_if(!calls.is_null(), || snapshot::depend_on_calls(placeholder.raw(), calls));
+            }
             return placeholder.raw();
         }
         let (query, is_cluster) = (self.query, !map::is_absent());
@@ -166,6 +171,7 @@ impl Call {
             }
             if let Some(calls) = calls.filter(|calls| !calls.is_null()) {
                 snapshot::note_calls(plan, calls);
+                snapshot::depend_on_calls(plan, calls);
             }
             if let Some(original) = original {
                 stale_plans::keep_query(plan, original, self.options);

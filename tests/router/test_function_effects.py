@@ -177,3 +177,19 @@ def test_invalid_body_fails_only_when_it_runs(routed):
         ok(routed, f"SET check_function_bodies = off; CREATE OR REPLACE FUNCTION broken() RETURNS int STABLE LANGUAGE {language} AS $${body}$$")
         assert ok(routed, "SELECT CASE WHEN false THEN broken() ELSE 1 END") == [("1",)]
         assert perform(routed, "SELECT broken()").error[0] == "42601"
+
+
+@pytest.mark.slow
+def test_default_argument_is_evaluated_like_a_written_one(routed, tenants):
+    ok(routed, """CREATE SEQUENCE local_numbers;
+        CREATE FUNCTION numbered(n bigint DEFAULT nextval('local_numbers')) RETURNS bigint IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN n; END';
+        CREATE FUNCTION drawn(x float8 DEFAULT random()) RETURNS float8 STABLE LANGUAGE plpgsql AS 'BEGIN RETURN x; END'""")
+    assert ok(routed, f"SELECT numbered() FROM stock WHERE k = {tenants[2][0]}") == [("1",)]
+    assert len(set(ok(routed, f"SELECT drawn() FROM notes WHERE tenant = {tenants[2][0]}"))) == 3
+    assert len(set(ok(routed, f"BEGIN; UPDATE tags SET tag = drawn() WHERE tenant = {tenants[2][0]} RETURNING tag"))) == 2
+
+
+@pytest.mark.slow
+def test_escaped_name_in_an_inlined_function(routed):
+    ok(routed, r"""CREATE FUNCTION grab() RETURNS bool LANGUAGE sql AS 'SELECT U&"\0070g_try_advisory_xact_lock"(5)'""")
+    assert ok(routed, "SELECT grab()") == [("t",)]

@@ -266,8 +266,9 @@ impl Link {
         let mut report = answer.report();
         self.forget_context();
         self.plans.note_error(&report.sqlstate);
-        // Class 57P: the other session has been ended, not this one.
-        if report.sqlstate.is_empty() || report.sqlstate.starts_with("57P") {
+        // Class 57P: the other session has been ended, not this one, unless a function has chosen that code.
+        let is_from_function = || answer.error_field(b'F').as_deref() == Some("pl_exec.c");
+        if report.sqlstate.is_empty() || report.sqlstate.starts_with("57P") && !is_from_function() {
             return self.connection_error(WaitError::Lost);
         }
         let Node { id, host, port, .. } = &*self.node();

@@ -2,8 +2,7 @@
 
 use super::with_row;
 use crate::Rel;
-use crate::compat::pointers;
-use crate::node::{NodeRef, Ref};
+use crate::node::NodeRef;
 use crate::pg_sys::{self, Oid, SysCacheIdentifier};
 use crate::types::varlena;
 use std::ffi::CString;
@@ -32,17 +31,6 @@ fn function_tree(function: Oid, number: u32) -> Option<NodeRef> {
         // SAFETY: both callers name a column of type pg_node_tree.
         unsafe { NodeRef::new(pg_sys::stringToNode(pg_sys::text_to_cstring(text.cast_mut_ptr()))) }
     })
-}
-
-/// The CHECK constraints of a domain and of those that it is based on. They belong to the type cache, and must not be edited.
-pub fn domain_checks(domain: Oid) -> Vec<NodeRef> {
-    // SAFETY: the reference is allocated in the current memory context, and pins the constraints until that is reset.
-    unsafe {
-        let pinned = Ref::alloc(pg_sys::DomainConstraintRef::default()).raw();
-        pg_sys::InitDomainConstraintRef(domain, pinned, pg_sys::CurrentMemoryContext, false);
-        let constraints = pointers::<pg_sys::DomainConstraintState>((*pinned).constraints);
-        constraints.into_iter().filter_map(|constraint| NodeRef::new((*constraint).check_expr)).collect()
-    }
 }
 
 pub fn table_checks(table: Rel) -> Vec<NodeRef> {

@@ -157,7 +157,7 @@ fn column_types(relation: Oid) -> Vec<Oid> {
     }
 }
 
-/// A cast or an operator that a user function implements.
+/// A cast that a user function implements, or a user-defined operator.
 #[derive(Clone)]
 pub struct Conversion {
     /// `None` for a cast.
@@ -169,21 +169,22 @@ pub struct Conversion {
 
 pub fn user_casts_and_operators() -> Vec<Conversion> {
     // SAFETY: the scans have no keys, and each row has its catalog's structure.
-    let mut found = unsafe {
+    let found = unsafe {
         let mut found = catalog_rows(headers::CastRelationId.into(), headers::CastOidIndexId, &[], |row| {
             let cast = &*heap_tuple_get_struct::<headers::FormData_pg_cast>(row);
-            Conversion { operator: None, types: [cast.castsource, cast.casttarget], function: cast.castfunc }
+            let types = [cast.castsource, cast.casttarget];
+            is_user_defined(cast.castfunc).then_some(Conversion { operator: None, types, function: cast.castfunc })
         });
         found.extend(catalog_rows(pg_sys::OperatorRelationId, pg_sys::OperatorOidIndexId, &[], |row| {
             let operator = &*heap_tuple_get_struct::<pg_sys::FormData_pg_operator>(row);
-            Conversion {
+            // A shell operator has no function.
+            (is_user_defined(operator.oid) && operator.oprcode != Oid::INVALID).then(|| Conversion {
                 operator: Some(CStr::from_ptr(operator.oprname.data.as_ptr()).to_owned()),
                 types: [operator.oprleft, operator.oprright],
                 function: operator.oprcode,
-            }
+            })
         }));
         found
     };
-    found.retain(|conversion| is_user_defined(conversion.function));
-    found
+    found.into_iter().flatten().collect()
 }

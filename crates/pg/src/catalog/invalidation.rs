@@ -63,6 +63,18 @@ pub fn count_with_functions() -> u64 {
     RELATIONS.count() + FUNCTIONS.get() + super::name_changes::version()
 }
 
+/// From now on, any change of a function or a cast discards this session's cached plans, as that of an operator always does.
+pub fn reset_plans_when_functions_change() {
+    static REGISTERED: Once = Once::new();
+    extern "C-unwind" fn reset(_argument: pg_sys::Datum, _cache: i32, _hash: u32) {
+        crate::server::guc::reset_plans(0, std::ptr::null_mut());
+    }
+    use pg_sys::SysCacheIdentifier::{CASTSOURCETARGET, PROCOID};
+    // SAFETY: the callback raises nothing, and the library is never unloaded.
+    let register = |cache| unsafe { pg_sys::CacheRegisterSyscacheCallback(cache as i32, Some(reset), 0.into()) };
+    REGISTERED.call_once(|| [PROCOID, CASTSOURCETARGET].into_iter().for_each(register));
+}
+
 /// A point in time, after which relations may have been invalidated.
 #[derive(Clone, Copy)]
 pub struct Generation(u64);

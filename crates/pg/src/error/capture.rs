@@ -114,6 +114,19 @@ pub fn catch<R>(body: impl FnOnce() -> R) -> Result<R, Caught> {
     PgTryBuilder::new(AssertUnwindSafe(|| Ok(body()))).catch_others(|panic| Err(Caught::new(panic))).execute()
 }
 
+/// `None` after an error that `is_expected` accepts; others are rethrown. Nothing is rolled back, so `body` must hold only memory.
+pub fn unless_invalid<R>(is_expected: impl FnOnce(PgSqlErrorCode) -> bool, body: impl FnOnce() -> R) -> Option<R> {
+    match catch(body) {
+        Ok(result) => Some(result),
+        Err(caught) => {
+            if !is_expected(caught.failure().sqlstate) {
+                caught.rethrow();
+            }
+            None
+        }
+    }
+}
+
 /// Passes an error of `body` to `observe`, and rethrows it.
 pub fn on_error<R>(body: impl FnOnce() -> R, observe: impl FnOnce(&Caught)) -> R {
     catch(body).unwrap_or_else(|caught| {

@@ -1,7 +1,7 @@
 //! Numbers that accompany a plan as invalidation items, which PostgreSQL copies into the plan cache and otherwise ignores.
 
 use crate::node::{Planner, Ref, field, items, make, nodes, set};
-use crate::pg_sys::{self, Oid, PlanInvalItem, PlannedStmt};
+use crate::pg_sys::{Oid, PlanInvalItem, PlannedStmt};
 
 // PRIVATE: [planner] Stores Orochi's own data in a plan's `invalItems`, with negative cache IDs.
 // Check: `PlanCacheObjectCallback` ignores them; `standard_planner` copies them.
@@ -44,12 +44,12 @@ pub fn append(plan: Ref<PlannedStmt>, note: Note, value: u32) {
     set!(plan, invalItems = nodes!(plan.invalItems).append(item(note, value)));
 }
 
-/// Makes the plan cache discard a finished plan when a function changes.
-pub fn depend_on_function(plan: Ref<PlannedStmt>, function: Oid) {
-    let (cache, unused) = (pg_sys::SysCacheIdentifier::PROCOID as i32, 0.into());
-    // SAFETY: the cache has one key, which is an OID.
-    let hash = unsafe { pg_sys::GetSysCacheHashValue(cache, function.into(), unused, unused, unused) };
-    set!(plan, invalItems = nodes!(plan.invalItems).append(make!(PlanInvalItem, cacheId = cache, hashValue = hash)));
+/// Makes the plan cache discard a finished plan when a relation changes.
+pub fn depend_on_relation(plan: Ref<PlannedStmt>, relation: Oid) {
+    let known = nodes!(plan.relationOids);
+    if !known.oids().contains(&relation) {
+        set!(plan, relationOids = known.append_oid(relation));
+    }
 }
 
 fn item(note: Note, value: u32) -> Ref<PlanInvalItem> {

@@ -1,63 +1,24 @@
-//! Finds code that may see the rows that its statement has written so far.
-//!
-//! Every VOLATILE function may, except the built-in and bundled ones that are known to run no query.
+//! Finds the code of a write that may [observe](observation) the rows that its statement has written so far.
 //!
 //! - If the coordinator evaluates it, each row is written before the next one is computed.
 //! - If the row's node evaluates it, nodes take turns, and its queries reach other nodes as nested statements.
 
 use super::errors::unsupported;
 use super::{target, tree};
-use crate::cluster::planner::function_effects::{self, Effects, Settings};
+use crate::cluster::planner::function_effects::{Effects, Settings, observation};
 use crate::cluster::planner::shippable::settings;
 use crate::pg::Rel;
-use crate::pg::catalog::{self, Function, TypeKind, expressions};
+use crate::pg::catalog::{self, expressions};
 use crate::pg::error::OrochiError;
-use crate::pg::memory::stack;
-use crate::pg::node::{Command, NodeRef, Ref, View, children, dml};
-use crate::pg::pg_sys::{self, Oid};
+use crate::pg::node::{Command, Ref, dml};
+use crate::pg::pg_sys;
 use crate::pg::statement::triggers::Trigger;
 
-/// Whether evaluating a tree may observe earlier changes of its statement.
-pub fn observes_changes(tree: NodeRef) -> bool {
-    tree.contains(&mut node_observes_changes)
-}
-
-/// The same for one node, without its children.
-pub fn node_observes_changes(node: NodeRef) -> bool {
-    let is_checked = matches!(node.view(), View::CoerceToDomain(_) | View::CoerceViaIO(_));
-    let call = node.as_func();
-    let omits_arguments = call.filter(|call| {
-        !catalog::is_builtin(call.funcid) && children!(call.args).len() < Function::get(call.funcid).arguments.len()
-    });
-    stack::check_depth();
-    node.functions().into_iter().any(function_effects::observes_changes)
-        // A function checks the domains in its result, as `json_populate_record` does.
-        || (is_checked || call.is_some()) && type_observes_changes(node.result_type())
-        || omits_arguments.and_then(|call| expressions::default_arguments(call.funcid)).is_some_and(observes_changes)
-}
-
-/// For the constraints of the domains within a type.
-fn type_observes_changes(kind: Oid) -> bool {
-    // This includes the invalid OID.
-    if catalog::is_builtin(kind) {
-        return false;
-    }
-    stack::check_depth();
-    match TypeKind::of(kind) {
-        TypeKind::Domain => {
-            expressions::domain_checks(kind).into_iter().any(observes_changes)
-                || type_observes_changes(catalog::base_type(kind))
-        }
-        TypeKind::Composite => catalog::field_types(kind).into_iter().any(type_observes_changes),
-        TypeKind::Range => type_observes_changes(catalog::range_subtype(kind)),
-        TypeKind::Multirange => type_observes_changes(catalog::multirange_range(kind)),
-        _ => type_observes_changes(catalog::element_type(kind)),
-    }
-}
+pub use observation::{by_node as node_observes_changes, by_tree as observes_changes};
 
 /// For the domains of a table's columns.
 pub fn domains_observe_changes(table: Rel) -> bool {
-    tree::table_columns(table).iter().any(|column| type_observes_changes(column.atttypid))
+    tree::table_columns(table).iter().any(|column| observation::by_type(column.atttypid))
 }
 
 /// For the defaults of the columns that are not `given`.
@@ -84,7 +45,7 @@ pub fn insert_events(statement: Ref<pg_sys::Query>) -> &'static [Command] {
 /// For what runs while a row is stored: CHECK constraints, and the BEFORE ROW triggers and WHEN conditions for any of these events.
 pub fn storing_observes_changes(table: Rel, events: &[Command]) -> bool {
     let triggers = Trigger::per_row_of(table, events);
-    triggers.iter().any(|(trigger, _)| trigger.is_before() && function_effects::observes_changes(trigger.tgfoid))
+    triggers.iter().any(|(trigger, _)| trigger.is_before() && observation::by_function(trigger.tgfoid))
         || triggers
             .iter()
             .filter_map(|(_, condition)| *condition)
@@ -112,7 +73,7 @@ fn add_changed_settings(table: Rel, changed: &mut Settings) {
 pub fn explain_domain_recheck(error: OrochiError, table: Rel) -> OrochiError {
     let OrochiError::Reported(report) = &error else { return error };
     match (&*report.sqlstate, &report.schema, &report.data_type) {
-        ("23514", Some(schema), Some(name)) if catalog::find_type(schema, name).is_some_and(type_observes_changes) => {
+        ("23514", Some(schema), Some(name)) if catalog::find_type(schema, name).is_some_and(observation::by_type) => {
             unsupported(
                 "modify distributed",
                 table.oid(),

@@ -15,20 +15,33 @@ pub struct Body {
     pub mentions: Vec<Mention>,
     /// Why the function may do more than its mentions show.
     pub unknown: Option<&'static str>,
+    /// The words in the strings of an unknown body, of which its statements are probably made. They can only add to its effects.
+    pub hints: BTreeSet<CString>,
+    /// The condition names and SQLSTATEs in its EXCEPTION clauses.
+    pub handled_conditions: Vec<CString>,
 }
 
 impl Body {
     /// For a function that is defined by a string, in any language but C.
     pub fn parse(function: Oid) -> Self {
+        let mut body = Self::without_hints(function);
+        if body.unknown.is_some() {
+            body.hints = words_in_literals(&body.mentions);
+        }
+        body
+    }
+
+    fn without_hints(function: Oid) -> Self {
         let source = expressions::function_source(function);
         if !function_language::is_sql_or_plpgsql(function) {
             return Self::unreadable(source, "another language than SQL or PL/pgSQL");
         }
-        let parsed = unless_invalid(|| match function_language::is_sql(function) {
-            true => Some(Self { mentions: raw_syntax::mentions(&source), unknown: None }),
+        // A body need not be valid until it runs. The lexer and the parser hold only memory.
+        let parsed = capture::unless_invalid(is_caused_by_source, || match function_language::is_sql(function) {
+            true => Some(Self { mentions: raw_syntax::mentions(&source), ..Self::default() }),
             false => Self::parse_plpgsql(&source),
         });
-        parsed.unwrap_or_else(|| Self::unreadable(source, "syntax that could not be analyzed"))
+        parsed.flatten().unwrap_or_else(|| Self::unreadable(source, "syntax that could not be analyzed"))
     }
 
     fn parse_plpgsql(source: &CStr) -> Option<Self> {
@@ -39,30 +52,14 @@ impl Body {
                 Part::TypeName(name) => body.mentions.push(Mention::Type(Name { schema: None, name })),
                 Part::DynamicSql => body.unknown = Some("dynamic SQL"),
                 Part::Cursor => body.mentions.push(Mention::Cursor),
+                Part::Handler(condition) => body.handled_conditions.push(condition),
             }
         }
         Some(body)
     }
 
     fn unreadable(source: CString, reason: &'static str) -> Self {
-        Self { mentions: vec![Mention::Literal(source)], unknown: Some(reason) }
-    }
-
-    /// The words in the strings of an unknown body, of which its statements are probably made. They can only add to its effects.
-    pub fn hints(&self) -> BTreeSet<CString> {
-        let mut found = BTreeSet::new();
-        if self.unknown.is_none() {
-            return found;
-        }
-        let is_separator = |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphanumeric() && *byte != b'_';
-        for mention in &self.mentions {
-            let Mention::Literal(text) = mention else { continue };
-            for word in text.as_bytes().split(is_separator).filter(|word| !word.is_empty()) {
-                found.extend(CString::new(word));
-                found.extend(CString::new(word.to_ascii_lowercase()));
-            }
-        }
-        found
+        Self { mentions: vec![Mention::Literal(source)], unknown: Some(reason), ..Self::default() }
     }
 
     /// Those that its own statements may insert into, update or delete from.
@@ -73,16 +70,15 @@ impl Body {
                 found.extend(relations_named(name));
             }
         }
-        let hints = self.hints();
-        if hints.contains(c"insert") || hints.contains(c"update") {
-            found.extend(hints.iter().flat_map(|hint| lookup::relations_named(hint)));
+        if self.hints.contains(c"insert") || self.hints.contains(c"update") {
+            found.extend(self.hints.iter().flat_map(|hint| lookup::relations_named(hint)));
         }
         found
     }
 
     /// All its identifiers and hints.
     pub fn names(&self) -> BTreeSet<CString> {
-        let mut found = self.hints();
+        let mut found = self.hints.clone();
         for mention in &self.mentions {
             match mention {
                 Mention::Identifier(name) | Mention::Field(name) => _ = found.insert(name.clone()),
@@ -105,15 +101,28 @@ pub(super) fn relations_named(name: &Name) -> Vec<Oid> {
     }
 }
 
-/// A body need not be valid until it runs. The lexer and the parser hold only memory, so their errors need no rollback.
-fn unless_invalid<T>(parse: impl FnOnce() -> Option<T>) -> Option<T> {
+/// A cheap test that spares the parser most functions. If it is false, no identifier in the source contains one of these lowercase names.
+pub fn may_have_name<'a>(source: &str, mut names: impl Iterator<Item = &'a str>) -> bool {
+    let source = source.to_ascii_lowercase();
+    // Unicode escapes can spell any name.
+    names.any(|name| source.contains(name)) || source.contains("u&\"")
+}
+
+fn words_in_literals(mentions: &[Mention]) -> BTreeSet<CString> {
+    let is_separator = |byte: &u8| byte.is_ascii() && !byte.is_ascii_alphanumeric() && *byte != b'_';
+    let mut found = BTreeSet::new();
+    for mention in mentions {
+        let Mention::Literal(text) = mention else { continue };
+        for word in text.as_bytes().split(is_separator).filter(|word| !word.is_empty()) {
+            found.extend(CString::new(word));
+            found.extend(CString::new(word.to_ascii_lowercase()));
+        }
+    }
+    found
+}
+
+fn is_caused_by_source(sqlstate: PgSqlErrorCode) -> bool {
     use PgSqlErrorCode::{ERRCODE_INSUFFICIENT_RESOURCES, ERRCODE_OPERATOR_INTERVENTION, ERRCODE_TRANSACTION_ROLLBACK};
     let unrelated = [ERRCODE_INSUFFICIENT_RESOURCES, ERRCODE_OPERATOR_INTERVENTION, ERRCODE_TRANSACTION_ROLLBACK];
-    capture::catch(parse).unwrap_or_else(|caught| {
-        let class = capture::class(caught.failure().sqlstate as i32);
-        if unrelated.iter().any(|code| *code as i32 == class) {
-            caught.rethrow();
-        }
-        None
-    })
+    unrelated.iter().all(|class| *class as i32 != capture::class(sqlstate as i32))
 }

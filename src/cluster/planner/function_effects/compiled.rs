@@ -1,7 +1,6 @@
 //! What is known of compiled functions, whose bodies cannot be read.
 
-use crate::pg::catalog::aggregate_support::AggregateSupport;
-use crate::pg::catalog::{self, Catalog, Function, Volatility};
+use crate::pg::catalog::{self, Catalog, Volatility};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server::function_language;
 
@@ -48,18 +47,4 @@ pub fn is_inert(function: Oid) -> bool {
             .is_some_and(|name| BUNDLED_EXTENSIONS.contains(&name.as_str()))
     };
     function_language::is_compiled(function) && (Volatility::of(function) == Volatility::Immutable || is_bundled())
-}
-
-/// Whether a function may see the rows that its statement has written so far, or has an effect that the next row can see.
-pub fn observes_changes(function: Oid) -> bool {
-    if catalog::is_builtin(function) {
-        return function.to_u32() == pg_sys::F_SET_CONFIG
-            || runs_queries(function) && Volatility::of(function) == Volatility::Volatile;
-    }
-    // Every aggregate is declared immutable.
-    if Function::get(function).is_aggregate {
-        let AggregateSupport { transition, finalize, .. } = AggregateSupport::get(function);
-        return std::iter::once(transition).chain(finalize).any(observes_changes);
-    }
-    Volatility::of(function) == Volatility::Volatile && !is_inert(function)
 }

@@ -3,27 +3,32 @@
 //! PostgreSQL records no dependencies for a body that is a string, so its parser finds the names in it. Whatever cannot be resolved,
 //! such as dynamic SQL or another language, may read and change anything.
 //!
-//! - [`body`], [`plpgsql`]: the names in a function's source. [`compiled`]: functions without one.
+//! - [`body`], [`plpgsql`]: the names in a function's source. [`compiled`], [`builtin`]: functions without one.
 //! - [`search`]: follows the names, and the triggers, policies, domains and casts that belong to their objects.
-//! - [`settings`], [`session_use`]: two kinds of effects.
+//! - [`domains`]: what a cast may run.
+//! - [`settings`], [`session_use`], [`observation`]: three kinds of effects.
 
 mod body;
+mod builtin;
 mod compiled;
+mod domains;
+pub(in crate::cluster) mod observation;
 mod plpgsql;
 mod search;
 mod session_use;
 mod settings;
 
-pub use body::Body;
-pub use compiled::observes_changes;
+pub use body::{Body, may_have_name};
+pub use builtin::{Dependence, may_fail};
 pub use session_use::SessionUse;
 pub use settings::Settings;
 
-use crate::pg::catalog::{self, TypeKind, implicit_code};
-use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, View};
+use crate::pg::catalog::aggregate_support::AggregateSupport;
+use crate::pg::catalog::{self, Function, expressions};
+use crate::pg::node::{NodeRef, nodes};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::session_state::CatalogCache;
+use domains::DomainCode;
 use std::collections::BTreeSet;
 use std::ffi::CStr;
 use std::rc::Rc;
@@ -46,6 +51,8 @@ pub struct Effects {
     pub may_write: bool,
     /// The other user functions that it may call.
     pub callees: Vec<Oid>,
+    /// The relations whose definitions were analyzed. A plan that relies on these effects depends on them.
+    pub relations: Vec<Oid>,
     pub read_settings: Settings,
     pub changed_settings: Settings,
     pub session: SessionUse,
@@ -53,7 +60,6 @@ pub struct Effects {
 
 thread_local! {
     static CACHE: CatalogCache<Rc<Effects>> = const { CatalogCache::for_functions() };
-    static DOMAIN_FUNCTIONS: CatalogCache<Rc<Vec<Oid>>> = const { CatalogCache::for_functions() };
 }
 
 impl Effects {
@@ -61,11 +67,12 @@ impl Effects {
         CatalogCache::get(&CACHE, function, || Rc::new(search::effects_of(function)))
     }
 
-    /// Those of a call of `current_setting` or `set_config`.
+    /// Those of a call of `current_setting` or `set_config`, also by an operator.
     pub fn of_setting_call(node: NodeRef) -> Option<Self> {
-        let call = node.as_func()?;
-        let named = || Settings::named(call.positional_arguments().first().and_then(NodeRef::constant_bytes));
-        match call.funcid.to_u32() {
+        let (function, _) = node.called_function()?;
+        let name = || node.as_func()?.positional_arguments().first().copied();
+        let named = || Settings::named(name().as_ref().and_then(NodeRef::constant_bytes));
+        match function.to_u32() {
             pg_sys::F_CURRENT_SETTING_TEXT | pg_sys::F_CURRENT_SETTING_TEXT_BOOL => {
                 Some(Self { read_settings: named(), ..Self::default() })
             }
@@ -76,7 +83,9 @@ impl Effects {
 
     /// Those of the functions that one node calls.
     pub fn of_node(node: NodeRef) -> impl Iterator<Item = Rc<Self>> {
-        functions_with_effects(node).into_iter().map(Self::of).chain(Self::of_setting_call(node).map(Rc::new))
+        let mut setting_calls = DomainCode::checked_by(node).map_or_else(Vec::new, |code| code.setting_calls.clone());
+        setting_calls.extend(Self::of_setting_call(node).map(Rc::new));
+        functions_with_effects(node).into_iter().map(Self::of).chain(setting_calls)
     }
 }
 
@@ -88,40 +97,23 @@ fn may_have_effects(function: Oid) -> bool {
 pub fn functions_with_effects(node: NodeRef) -> Vec<Oid> {
     let mut found = node.functions();
     found.retain(|function| may_have_effects(*function));
-    // A function checks the domains in its result, as `json_populate_record` does.
-    if matches!(node.view(), View::CoerceToDomain(_) | View::CoerceViaIO(_) | View::FuncExpr(_))
-        && catalog::is_user_defined(node.result_type())
-    {
-        found.extend(domain_functions(node.result_type()).iter());
+    if let Some(code) = DomainCode::checked_by(node) {
+        found.extend(&code.functions);
     }
     found
 }
 
-/// Those that the constraints of the domains within a type call.
-fn domain_functions(kind: Oid) -> Rc<Vec<Oid>> {
-    CatalogCache::get(&DOMAIN_FUNCTIONS, kind, || {
-        let mut found = Vec::new();
-        add_domain_functions(kind, &mut Vec::new(), &mut found);
-        Rc::new(found)
-    })
+/// The functions that decide how an aggregate behaves. Every aggregate is itself declared immutable.
+pub fn aggregate_steps(aggregate: Oid) -> impl Iterator<Item = Oid> {
+    let AggregateSupport { transition, finalize, .. } = AggregateSupport::get(aggregate);
+    std::iter::once(transition).chain(finalize)
 }
 
-fn add_domain_functions(kind: Oid, visited: &mut Vec<Oid>, found: &mut Vec<Oid>) {
-    if !catalog::is_user_defined(kind) || visited.contains(&kind) {
-        return;
+/// The defaults of a call that omits arguments. Only planning adds them to the call, and they need not have its volatility.
+pub fn default_arguments(node: NodeRef) -> Option<NodeRef> {
+    let call = node.as_func().filter(|call| !catalog::is_builtin(call.funcid))?;
+    if nodes!(call.args).len() >= Function::get(call.funcid).arguments.len() {
+        return None;
     }
-    stack::check_depth();
-    visited.push(kind);
-    let mut parts = implicit_code::type_parts(kind);
-    if TypeKind::of(kind) == TypeKind::Domain {
-        for constraint in implicit_code::domain_constraints(kind) {
-            constraint.walk(|node| {
-                found.extend(node.functions().into_iter().filter(|function| may_have_effects(*function)));
-                if let View::CoerceToDomain(cast) = node.view() {
-                    parts.push(cast.resulttype);
-                }
-            });
-        }
-    }
-    parts.into_iter().for_each(|part| add_domain_functions(part, visited, found));
+    expressions::default_arguments(call.funcid)
 }

@@ -15,13 +15,15 @@ pub enum Part {
     /// EXECUTE of a computed string.
     DynamicSql,
     Cursor,
+    /// A condition name or an SQLSTATE in an EXCEPTION clause.
+    Handler(CString),
 }
 
 /// `None` if the structure is not understood. Raises the lexer's errors.
 pub fn parts(source: &CStr) -> Option<Vec<Part>> {
     let tokens = lexer::tokens(source);
     let mut rest = Span { source: source.to_bytes(), tokens: &tokens };
-    let mut splitter = Splitter { parts: Vec::new(), is_in_declarations: false };
+    let mut splitter = Splitter { parts: Vec::new(), is_in_declarations: false, has_exception_clause: false };
     while !rest.tokens.is_empty() {
         rest = splitter.next(rest)?;
     }
@@ -122,6 +124,7 @@ impl<'a> Span<'a> {
 struct Splitter {
     parts: Vec<Part>,
     is_in_declarations: bool,
+    has_exception_clause: bool,
 }
 
 impl Splitter {
@@ -154,7 +157,16 @@ impl Splitter {
         };
         let arguments = rest.skip(1);
         match word.to_bytes() {
-            b"else" | b"loop" | b"exception" => Some(arguments),
+            b"else" | b"loop" => Some(arguments),
+            b"exception" => {
+                self.has_exception_clause = true;
+                Some(arguments)
+            }
+            // Blocks are not tracked, so the WHEN of a later CASE counts as both.
+            b"when" if self.has_exception_clause => {
+                self.handler(arguments.split_at_word(c"then")?.0)?;
+                self.condition(arguments, c"then")
+            }
             b"if" | b"elsif" | b"elseif" | b"when" => self.condition(arguments, c"then"),
             b"while" => self.condition(arguments, c"loop"),
             b"case" => {
@@ -220,6 +232,19 @@ impl Splitter {
             match &token.kind {
                 TokenKind::Word(name) | TokenKind::QuotedIdentifier(name) => {
                     self.parts.push(Part::TypeName(name.clone()));
+                }
+                TokenKind::UnicodeIdentifier => return None,
+                _ => {}
+            }
+        }
+        Some(())
+    }
+
+    fn handler(&mut self, conditions: Span) -> Option<()> {
+        for token in conditions.tokens {
+            match &token.kind {
+                TokenKind::Word(name) | TokenKind::QuotedIdentifier(name) | TokenKind::String(name) => {
+                    self.parts.push(Part::Handler(name.clone()));
                 }
                 TokenKind::UnicodeIdentifier => return None,
                 _ => {}

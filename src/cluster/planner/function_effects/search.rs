@@ -3,10 +3,11 @@
 //! The search path of a call is not known in advance, so an unqualified name stands for all objects with that name.
 
 use super::body::{Body, relations_named};
-use super::{Effects, SNAPSHOT_FUNCTION, Settings, compiled, session_use};
+use super::{Effects, SNAPSHOT_FUNCTION, Settings, compiled, domains, observation, session_use};
 use crate::cluster::metadata::definition::Distribution;
 use crate::pg::catalog::implicit_code::{self, Conversion};
-use crate::pg::catalog::{self, Catalog, RelKind, TypeKind, Volatility, expressions, label, lookup, names, relations};
+use crate::pg::catalog::{self, Catalog, RelKind, TypeKind, Volatility, expressions, invalidation};
+use crate::pg::catalog::{label, lookup, name_changes, names, relations};
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeRef, View};
 use crate::pg::partition;
@@ -67,12 +68,15 @@ struct Search {
 }
 
 pub fn effects_of(function: Oid) -> Effects {
+    // Any new function or cast may be what a name in a body means.
+    invalidation::reset_plans_when_functions_change();
     let mut search = Search::default();
     search.function(function, Path::START);
     search.implicit_conversions();
     let mut found = search.found;
     found.callees = search.functions.iter().map(|(callee, _)| *callee).filter(|callee| *callee != function).collect();
-    for list in [&mut found.callees, &mut found.tables] {
+    found.relations = search.relations.iter().map(|(relation, _)| *relation).chain(search.targets).collect();
+    for list in [&mut found.callees, &mut found.relations, &mut found.tables] {
         list.sort_unstable_by_key(|object| object.to_u32());
         list.dedup();
     }
@@ -98,6 +102,17 @@ fn names_in_literal(literal: &CStr) -> impl Iterator<Item = CString> {
     let last = literal.to_bytes().rsplit(|byte| *byte == b'.').next().unwrap_or_default();
     let unquoted = Vec::from_iter(last.iter().copied().filter(|byte| *byte != b'"'));
     [unquoted.to_ascii_lowercase(), unquoted].into_iter().flat_map(CString::new)
+}
+
+fn may_take_lock(mention: &Mention) -> bool {
+    match mention {
+        Mention::Relation(_) | Mention::Command(_) => true,
+        Mention::Call { function, .. } => {
+            function.name.as_bytes().starts_with(b"pg_advisory_")
+                || lookup::functions_named(&function.name).into_iter().any(observation::by_function)
+        }
+        _ => false,
+    }
 }
 
 /// The shards and chunks that Orochi creates have no triggers or constraints but those of their table.
@@ -186,12 +201,17 @@ impl Search {
         if let Some(reason) = body.unknown {
             self.unknown(reason, volatility, path);
         }
+        // A row trigger runs on the node of its row, whichever backend has started the statement.
+        if !path.is_implicit {
+            let may_wait = || volatility == Volatility::Volatile && body.mentions.iter().any(may_take_lock);
+            self.found.session.check_handlers(&body.handled_conditions, may_wait);
+        }
         for name in body.names() {
             self.identifier(&name, path);
         }
-        for hint in body.hints() {
-            lookup::relations_named(&hint).into_iter().for_each(|relation| self.relation(relation, path));
-            let functions = lookup::functions_named(&hint).into_iter();
+        for hint in &body.hints {
+            lookup::relations_named(hint).into_iter().for_each(|relation| self.relation(relation, path));
+            let functions = lookup::functions_named(hint).into_iter();
             functions.filter(|it| catalog::is_user_defined(*it)).for_each(|function| self.function(function, path));
         }
         for mention in &body.mentions {
@@ -224,7 +244,7 @@ impl Search {
             Mention::Operator(name) if COMPARISONS.contains(&name.as_c_str()) => {}
             Mention::Operator(name) => {
                 for operator in conversions().iter().filter(|it| it.operator.as_ref() == Some(name)) {
-                    self.function(operator.function, path);
+                    self.conversion(operator, path);
                 }
             }
             Mention::Type(name) => lookup::types_named(&name.name).into_iter().for_each(|it| self.kind(it, path)),
@@ -244,6 +264,14 @@ impl Search {
                 self.unknown(tag, Volatility::Volatile, path);
             }
         }
+    }
+
+    fn conversion(&mut self, conversion: &Conversion, path: Path) {
+        let readers = [pg_sys::F_CURRENT_SETTING_TEXT, pg_sys::F_CURRENT_SETTING_TEXT_BOOL];
+        if readers.contains(&conversion.function.to_u32()) {
+            self.found.read_settings.add(&Settings::any());
+        }
+        self.function(conversion.function, path);
     }
 
     fn call(&mut self, name: &CStr, literals: &[Option<CString>], path: Path) {
@@ -293,10 +321,10 @@ impl Search {
                 }
                 self.function(function, path);
             }
+            if let Some(kind) = domains::checked_type(node) {
+                self.kind(kind, path);
+            }
             match node.view() {
-                View::CoerceToDomain(_) | View::CoerceViaIO(_) | View::FuncExpr(_) => {
-                    self.kind(node.result_type(), path);
-                }
                 View::Const(value) if value.consttype == pg_sys::REGCLASSOID && !path.is_implicit => {
                     let relation = node.datum().map(|value| Oid::from(value.value() as u32));
                     relation.into_iter().for_each(|relation| self.require_shared(relation, path));
@@ -388,6 +416,7 @@ impl Search {
         }
         stack::check_depth();
         if TypeKind::of(kind) == TypeKind::Domain {
+            name_changes::watch_type(kind);
             let trees = implicit_code::domain_constraints(kind).into_iter().chain(implicit_code::domain_default(kind));
             trees.for_each(|tree| self.tree(tree, path));
         }
@@ -407,7 +436,7 @@ impl Search {
             let may_occur = |kind: &Oid| has_any_type || !catalog::is_user_defined(*kind) || types.contains(kind);
             for conversion in all.iter().filter(|conversion| conversion.types.iter().all(may_occur)) {
                 if conversion.operator.as_deref().is_none_or(|name| COMPARISONS.contains(&name)) {
-                    self.source_paths.clone().into_iter().for_each(|path| self.function(conversion.function, path));
+                    self.source_paths.clone().into_iter().for_each(|path| self.conversion(conversion, path));
                 }
             }
             if self.functions.len() == known {

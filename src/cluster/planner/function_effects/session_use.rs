@@ -4,7 +4,7 @@ use super::Settings;
 use crate::cluster::metadata::definition::Distribution;
 use crate::pg::catalog::{self, RelKind, label, lookup, relations};
 use crate::pg::pg_sys::Oid;
-use std::ffi::CStr;
+use std::ffi::{CStr, CString};
 
 /// State that only the client's backend has.
 const SESSION_NAMES: [&CStr; 8] = [
@@ -40,6 +40,11 @@ const CONNECTION_SETTINGS: [&str; 7] = [
     "session_authorization",
 ];
 
+/// The conditions that match 57014. A cancellation or a timeout interrupts the client's backend, wherever the code runs.
+const CANCELLATIONS: [&CStr; 4] = [c"query_canceled", c"57014", c"operator_intervention", c"57000"];
+/// Those that match 40P01. The victim of a distributed deadlock is a client's backend too.
+const DEADLOCKS: [&CStr; 5] = [c"deadlock_detected", c"40P01", c"transaction_rollback", c"40000", c"others"];
+
 /// Each description completes the sentence "It uses ...".
 #[derive(Default)]
 pub struct SessionUse {
@@ -59,6 +64,16 @@ impl SessionUse {
 
     pub(super) fn add_doubt(&mut self, description: String) {
         self.doubt.get_or_insert(description);
+    }
+
+    /// `may_wait` says that the code may wait for a row lock or an advisory lock.
+    pub(super) fn check_handlers(&mut self, conditions: &[CString], may_wait: impl Fn() -> bool) {
+        if conditions.iter().any(|condition| CANCELLATIONS.contains(&condition.as_c_str())) {
+            self.add_doubt("an exception handler that catches cancellations".into());
+        }
+        if conditions.iter().any(|condition| DEADLOCKS.contains(&condition.as_c_str())) && may_wait() {
+            self.add_doubt("an exception handler that catches deadlocks".into());
+        }
     }
 
     pub(super) fn check_changed_settings(&mut self, changed: &Settings) {

@@ -3,9 +3,10 @@
 //! In `at > now() - $1` the right side becomes one parameter, so all nodes use the same cutoff. Parameters are evaluated before the
 //! statement is sent. So an expression that might raise an error is not shippable in a branch that may never be taken.
 
-use super::{Shippability, functions, is_structure, of_node, types};
+use super::{Shippability, is_structure, of_node, types};
 use crate::cluster::planner::deparse::operators;
-use crate::pg::catalog::{self, Function, Volatility};
+use crate::cluster::planner::function_effects;
+use crate::pg::catalog::{self, Volatility};
 use crate::pg::node::{NodeRef, Ref, View, child, children, items};
 use crate::pg::pg_sys::{CaseExpr, CoalesceExpr, ParamKind, Query};
 
@@ -55,6 +56,7 @@ impl Hoisting<'_> {
             View::Var(_) | View::Param(_) => !matches!(self.0(node), Origin::Given | Origin::Subquery),
             View::CaseTestExpr(_) => !is_bound,
             View::FuncExpr(call) if call.funcretset => true,
+            View::FuncExpr(_) if function_effects::default_arguments(node).is_some_and(has_volatile_call) => true,
             View::OpExpr(call) if call.opretset => true,
             View::List(_)
             | View::Const(_)
@@ -183,14 +185,10 @@ impl Hoisting<'_> {
 
     /// Whether evaluating an invariant expression could raise an error.
     pub fn may_fail(self, node: NodeRef) -> bool {
-        let is_total = |function| {
-            catalog::is_leakproof(function)
-                || catalog::is_builtin(function) && functions::is_time_arithmetic(&Function::get(function))
-        };
         node.contains(&mut |part| match part.view() {
             View::Param(_) => self.0(part) == Origin::Subquery,
             View::CoerceToDomain(_) => true,
-            _ => !part.functions().into_iter().all(is_total),
+            _ => part.functions().into_iter().any(function_effects::may_fail),
         })
     }
 
@@ -210,6 +208,13 @@ pub fn is_guarded_risk(statement: Ref<Query>, value: NodeRef) -> bool {
     value.as_const().is_none()
         && hoisting.may_fail(value)
         && statement.node().contains(&mut |node| hoisting.has_one_time_filter(node))
+}
+
+/// Also among the default arguments of its calls.
+fn has_volatile_call(tree: NodeRef) -> bool {
+    crate::pg::memory::stack::check_depth();
+    tree.is_volatile()
+        || tree.contains(&mut |node| function_effects::default_arguments(node).is_some_and(has_volatile_call))
 }
 
 pub(super) fn is_stable_call(node: NodeRef) -> bool {

@@ -19,8 +19,10 @@ mod types;
 pub use catalog::contains_oid_alias;
 pub use functions::of_function;
 pub use objects::is_on_all_nodes;
+pub use speculation::is_unsafe_for_pruning;
 pub use types::is_transferable;
 
+use super::function_effects;
 use crate::pg::catalog::{self, Catalog};
 use crate::pg::compat;
 use crate::pg::node::{NodeRef, Ref, View, items};
@@ -116,11 +118,14 @@ pub fn of_node(node: NodeRef) -> Shippability {
     };
     // Within a row or passed on as it is, an OID is harmless.
     let inspects_oid = !matches!(node.view(), View::RowExpr(_)) && operands(node).into_iter().any(types::is_local_oid);
-    let own = if inspects_oid { own.max(NodeDependent) } else { own };
+    let mut own = if inspects_oid { own.max(NodeDependent) } else { own };
     let operator = node.cast::<pg_sys::OpExpr>().map(|call| Catalog::Operator.object(call.opno));
     let named = [Catalog::Type.object(node.result_type()), Catalog::Collation.object(node.collation())];
     if node.as_var().is_none() && !named.into_iter().chain(operator).all(objects::is_on_all_nodes) {
         return CoordinatorOnly;
+    }
+    if let Some(defaults) = function_effects::default_arguments(node) {
+        defaults.walk(|part| own = own.max(of_node(part)));
     }
     settings::of_call(node).unwrap_or_else(|| node.functions().into_iter().map(of_function).fold(own, Ord::max))
 }

@@ -3,13 +3,13 @@
 //! One server might never evaluate it: in `$1 ~ '^[0-9]+$' AND id = $1::int`, the first condition guards the cast. So a failure only
 //! means that the value is unknown. The statement then takes the general path, and raises the error if it reaches the expression.
 
-use super::hoisting::{Hoisting, in_whole_query};
+use super::hoisting::{self, Hoisting, in_whole_query};
 use crate::pg::catalog::{self, Volatility};
 use crate::pg::error::capture;
-use crate::pg::node::{NodeRef, View};
+use crate::pg::node::{NodeRef, Planner, View};
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::transaction::{state, subtransaction};
-use pgrx::PgSqlErrorCode::{ERRCODE_DATA_EXCEPTION, ERRCODE_UNDEFINED_OBJECT};
+use pgrx::PgSqlErrorCode::{self, ERRCODE_DATA_EXCEPTION, ERRCODE_UNDEFINED_OBJECT};
 
 /// `evaluate` must plan or evaluate `value`, and do nothing else that can fail. `None` if it has failed.
 pub fn attempt<R>(value: NodeRef, evaluate: impl FnOnce() -> R) -> Option<R> {
@@ -25,9 +25,18 @@ pub fn attempt<R>(value: NodeRef, evaluate: impl FnOnce() -> R) -> Option<R> {
 /// The same for a value that is planned already. Constant folding would pin catalog entries, which only a rollback releases.
 pub fn attempt_planned<R>(value: NodeRef, evaluate: impl FnOnce() -> R) -> Option<R> {
     if !is_leaf(value) && holds_only_memory(value) {
-        return unless_invalid(evaluate);
+        return capture::unless_invalid(is_invalid_argument, evaluate);
     }
     attempt(value, evaluate)
+}
+
+/// Whether a cached plan must not prune partitions by a value: that happens when the executor starts, even for a scan that will not run.
+/// The planner itself evaluates a value without parameters, for its estimates.
+pub fn is_unsafe_for_pruning(root: Planner, value: NodeRef) -> bool {
+    let hoisting = Hoisting(&in_whole_query);
+    value.contains(&mut |node| node.as_param().is_some_and(|parameter| parameter.is_external()))
+        && hoisting.may_fail(value)
+        && (!root.parent_root.is_null() || hoisting::is_guarded_risk(root.query(), value))
 }
 
 fn is_leaf(value: NodeRef) -> bool {
@@ -46,17 +55,7 @@ fn holds_only_memory(value: NodeRef) -> bool {
     })
 }
 
-/// Catches the errors for invalid arguments and for an undefined setting.
-fn unless_invalid<R>(evaluate: impl FnOnce() -> R) -> Option<R> {
-    match capture::catch(evaluate) {
-        Ok(result) => Some(result),
-        Err(caught) => {
-            let sqlstate = caught.failure().sqlstate;
-            if capture::class(sqlstate as i32) != ERRCODE_DATA_EXCEPTION as i32 && sqlstate != ERRCODE_UNDEFINED_OBJECT
-            {
-                caught.rethrow();
-            }
-            None
-        }
-    }
+/// This includes the name of an undefined setting.
+fn is_invalid_argument(sqlstate: PgSqlErrorCode) -> bool {
+    capture::class(sqlstate as i32) == ERRCODE_DATA_EXCEPTION as i32 || sqlstate == ERRCODE_UNDEFINED_OBJECT
 }

@@ -5,7 +5,7 @@
 use super::functions;
 use crate::cluster::metadata::definition::{self, Distribution};
 use crate::cluster::metadata::map::{ClusterMap, NodeId};
-use crate::cluster::planner::function_effects::Body;
+use crate::cluster::planner::function_effects::{Body, may_have_name};
 use crate::pg::catalog::{self, Catalog, RelKind, inventory, relations};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::{self, Oid};
@@ -55,11 +55,7 @@ fn search() -> IdTables {
     let (_scratch, mut found) = (ScratchContext::enter(), IdTables::default());
     let is_ours = |object| catalog::extension_of(object).as_deref() == Some("orochi");
     let builtins = || functions::ALL.iter().filter(|function| function.kind.is_id());
-    // Spares the parser most functions.
-    let may_ask = |source: &str| {
-        let text = source.to_ascii_lowercase();
-        builtins().any(|function| text.contains(function.name()))
-    };
+    let may_ask = |source: &str| may_have_name(source, builtins().map(functions::StateFunction::name));
     let mut callers = Vec::from_iter(builtins().map(|function| Oid::from(function.oid)));
     for (function, _) in inventory::functions_with_source(&may_ask) {
         let body = Body::parse(function);

@@ -10,6 +10,7 @@ pub mod guard;
 
 use crate::cluster::metadata::map::{self, Version};
 use crate::cluster::metadata::part;
+use crate::cluster::planner::function_effects::{Body, may_have_name};
 use crate::cluster::session::{backend_state, large_objects, object_ids};
 use crate::cluster::{participant, sequences};
 use crate::pg::catalog::BuiltinType;
@@ -20,7 +21,7 @@ use crate::pg::pg_sys::{self, FuncExpr, Oid, Query};
 use crate::pg::server::{function_language, placeholders};
 use builtins::{BUILTINS, Builtin, Family};
 use pgrx::pg_guard;
-use std::ffi::{CStr, c_char};
+use std::ffi::{CStr, CString, c_char};
 
 /// The statements with which version 0.3.0 sets one copy of a sequence. From cluster version 2 on, nodes call `orochi_internal.local_setval` instead.
 const LEGACY_LOCAL_SETVAL: [&str; 3] = [
@@ -147,15 +148,14 @@ pub extern "C-unwind" fn prevents_inlining(function: Oid) -> bool {
         return false;
     }
     let Some(body) = function_language::sql_body(function) else { return false };
-    let mut others = backend_state::functions::hidden_by_inlining(participant::is_active());
+    let others = backend_state::functions::hidden_by_inlining(participant::is_active());
     match body {
         function_language::SqlBody::Source(text) => {
-            let text = text.to_ascii_lowercase();
-            // The view calls one of them.
-            text.contains("pg_sequences")
-                || text.contains(part::PREFIX)
-                || BUILTINS.iter().any(|builtin| text.contains(builtin.name()))
-                || others.any(|it| text.contains(it.name()))
+            // The view calls one of the functions.
+            let hidden = BUILTINS.iter().map(Builtin::name).chain(others.map(|it| it.name())).chain(["pg_sequences"]);
+            let is_hidden = |name: &CString| hidden.clone().any(|other| other.as_bytes() == name.as_bytes());
+            may_have_name(&text, [part::PREFIX].into_iter())
+                || may_have_name(&text, hidden.clone()) && Body::parse(function).names().iter().any(is_hidden)
         }
         function_language::SqlBody::Tree(tree) if tree.contains(part::PREFIX) => true,
         function_language::SqlBody::Tree(tree) => {

@@ -38,10 +38,13 @@ pub(super) fn is_complete(query: StartingQuery, is_distributed: bool) -> bool {
 }
 
 /// For a query that shares the snapshot of such a statement.
-pub(super) fn check(query: StartingQuery) -> Result<(), OrochiError> {
+pub(super) fn check(query: StartingQuery, reads: &Reads) -> Result<(), OrochiError> {
     let snapshot = running::point(query.snapshot);
     let is_covered = |node| snapshot.as_ref().is_some_and(|snapshot| snapshot.was_offered_to(node));
-    let Some(node) = Reads::of(query)?.nodes.into_iter().find(|node| !is_covered(*node)) else { return Ok(()) };
+    // A query whose functions may read further nodes would take a later snapshot for them. Orochi's own need no common one.
+    let calls_orochi = plan_notes::values(query.plan(), Note::Call).any(|it| Effects::of(it.into()).calls_orochi);
+    let mut needed = reads.nodes.iter().chain(reads.possible.iter().filter(|_| !calls_orochi));
+    let Some(node) = needed.find(|node| !is_covered(**node)) else { return Ok(()) };
     Err(OrochiError::OperationFailed {
         what: format!("could not extend the statement's snapshot to node {node}"),
         sqlstate: PgSqlErrorCode::ERRCODE_T_R_SERIALIZATION_FAILURE,

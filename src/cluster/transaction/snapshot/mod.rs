@@ -25,7 +25,7 @@ pub use distributed::{DistributedSnapshot, is_consistent, is_shareable};
 pub use fixed::{is_transaction_incomplete, note_import, renew as renew_transaction_snapshot};
 pub use gate::{mark, yield_to_readers};
 pub use held::command_id_in_use;
-pub use reads::{Reads, find_calls, is_known_at_start, note_calls};
+pub use reads::{Reads, depend_on_calls, find_calls, is_known_at_start, note_calls};
 pub use running::{point, standby_reads};
 pub use standby_reads::StandbyReads;
 
@@ -166,10 +166,11 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut pg_sys::QueryDesc) -> S
     }
     let held = held::apply(query).or_raise();
     let is_nested = held.is_none() && running::is_complete(query.snapshot);
-    if is_nested && PLANNED.get() {
-        foresight::check(query).or_raise();
+    let reads = (is_nested && PLANNED.get()).then(|| Reads::of(query).or_raise());
+    if let Some(reads) = &reads {
+        foresight::check(query, reads).or_raise();
     }
-    let point = find_point(query, held).or_raise();
+    let point = find_point(query, held, reads).or_raise();
     let is_complete = held.is_none() && !is_nested && foresight::is_complete(query, point.is_some());
     let mut entry = 0;
     if point.is_some() || is_complete {
@@ -197,8 +198,12 @@ pub unsafe extern "C-unwind" fn after_start(query: *mut pg_sys::QueryDesc, start
     }
 }
 
-/// `held` is the number of the snapshot that a fragment has been given.
-fn find_point(query: StartingQuery, held: Option<i64>) -> Result<Option<Rc<DistributedSnapshot>>, OrochiError> {
+/// `held` is the number of the snapshot that a fragment has been given. `reads` are the query's, if they are known already.
+fn find_point(
+    query: StartingQuery,
+    held: Option<i64>,
+    reads: Option<Reads>,
+) -> Result<Option<Rc<DistributedSnapshot>>, OrochiError> {
     if server::process::is_parallel_worker() || server::in_recovery() {
         fixed::note_use();
         return Ok(None);
@@ -221,7 +226,11 @@ fn find_point(query: StartingQuery, held: Option<i64>) -> Result<Option<Rc<Distr
     }
     let is_incomplete = is_ordered && is_transaction_incomplete();
     let knows_reads = PLANNED.get() || is_incomplete;
-    let reads = if knows_reads { Reads::of(query)? } else { Reads::default() };
+    let reads = match reads {
+        Some(reads) => reads,
+        None if knows_reads => Reads::of(query)?,
+        None => Reads::default(),
+    };
     let local = || if reads.here || !knows_reads { scanned() } else { Tables::of_functions(query.plan()) };
     if is_incomplete {
         let is_nested = server::backend::active_portal()

@@ -2,7 +2,7 @@
 
 use crate::cluster::metadata::map::{self, ClusterMap, NodeId};
 use crate::cluster::metadata::shard_pruning::Shards;
-use crate::cluster::planner::function_effects::{Effects, functions_with_effects};
+use crate::cluster::planner::function_effects::{Effects, default_arguments, functions_with_effects};
 use crate::pg::catalog::{self, Volatility};
 use crate::pg::error::OrochiError;
 use crate::pg::node::plan_notes::{self, Note};
@@ -10,6 +10,8 @@ use crate::pg::node::{Command, EntryKind, NodeList, NodeRef, Ref, child, childre
 use crate::pg::pg_sys::{List, Oid, ParamKind, PlannedStmt, Query, QueryDesc, RangeTblFunction, WCOKind};
 use crate::pg::server::backend::active_portal;
 use crate::pg::statement::query_desc::StartingQuery;
+use crate::pg::statement::triggers::Trigger;
+use crate::pg::{LockMode, OpenRel};
 use pgrx::pg_guard;
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -113,6 +115,7 @@ pub fn is_known_at_start(value: NodeRef) -> bool {
     !value.contains(&mut |node| {
         node.as_param().is_some_and(|parameter| parameter.paramkind != ParamKind::PARAM_EXTERN)
             || node.functions().into_iter().any(needs_snapshot)
+            || default_arguments(node).is_some_and(|defaults| !is_known_at_start(defaults))
     })
 }
 
@@ -125,7 +128,7 @@ pub unsafe extern "C-unwind" fn find_calls(query: *mut Query) -> *mut List {
     let mut calls = Calls::default();
     // SAFETY: the planner's argument is a well-formed tree, which is only read.
     calls.visit(unsafe { Ref::of(query) }.node(), false);
-    let lists = [calls.plain, calls.in_from, calls.in_policies];
+    let lists = [calls.plain, calls.in_from, calls.in_policies, calls.triggers];
     if lists.iter().all(Vec::is_empty) || !matches!(map::current(), Ok(Some(_))) {
         return std::ptr::null_mut();
     }
@@ -138,6 +141,8 @@ struct Calls {
     /// Set-returning functions, which the planner may inline.
     in_from: Vec<Oid>,
     in_policies: Vec<Oid>,
+    /// The BEFORE triggers of the tables that it writes.
+    triggers: Vec<Oid>,
     /// The policy expressions of the query levels so far.
     policies: Vec<NodeRef>,
 }
@@ -149,6 +154,10 @@ impl Calls {
             let checks = items!(query.withCheckOptions, WithCheckOption);
             self.policies.extend(checks.filter(|check| check.kind != WCOKind::WCO_VIEW_CHECK).map(Ref::node));
             self.policies.extend(query.entries().flat_map(|entry| children!(entry.securityQuals)));
+        }
+        if let Some(target) = node.as_query().and_then(|query| query.entry(query.resultRelation)?.relation()) {
+            let triggers = Trigger::all_of(OpenRel::table(target, LockMode::NoLock).rel());
+            self.triggers.extend(triggers.iter().filter(|trigger| trigger.is_before()).map(|trigger| trigger.tgfoid));
         }
         let source = node.cast::<RangeTblFunction>().and_then(|source| child!(source.funcexpr));
         let (node, list) = match source.filter(|call| call.as_func().is_some_and(|call| call.funcretset)) {
@@ -163,7 +172,7 @@ impl Calls {
     }
 }
 
-/// Records the functions in the plan. What they read is looked up at each execution, because the plan does not depend on their tables.
+/// Records the functions in the plan. What they read is looked up at each execution.
 ///
 /// # Safety
 /// `plan` must be new, and `calls` the result of [`find_calls`] for its query.
@@ -171,18 +180,29 @@ impl Calls {
 pub unsafe extern "C-unwind" fn note_calls(plan: *mut PlannedStmt, calls: *mut List) {
     // SAFETY: nothing else refers to the new plan yet, and `calls` is a list of OID lists.
     let (plan, calls) = unsafe { (Ref::of(plan), NodeList::new(calls)) };
-    let [plain, in_from, in_policies] = Vec::from_iter(calls.lists())[..] else { return };
+    let [plain, in_from, in_policies, _] = Vec::from_iter(calls.lists())[..] else { return };
     // The plan shows the scans of an inlined function, with shard pruning.
     let are_inlined = plan.command() == Command::Select
         && !plan.hasModifyingCTE
         && plan.entries().all(|entry| entry.kind() != EntryKind::Function);
     let remaining = |function| if are_inlined { Effects::of(function).callees.clone() } else { vec![function] };
-    // Where a write evaluates a function depends on what that calls.
-    for function in plain.oids().into_iter().chain(in_from.oids()).filter(|_| !plan.resultRelations.is_null()) {
-        Effects::of(function).callees.iter().for_each(|callee| plan_notes::depend_on_function(plan, *callee));
-    }
     let direct = plain.oids().into_iter().chain(in_from.oids().into_iter().flat_map(remaining));
     direct.for_each(|function| plan_notes::append(plan, Note::Call, function.to_u32()));
     in_policies.oids().into_iter().for_each(|function| plan_notes::append(plan, Note::PolicyCall, function.to_u32()));
-    super::note_plan();
+    if [plain, in_from, in_policies].iter().any(|list| !list.is_empty()) {
+        super::note_plan();
+    }
+}
+
+/// Where and when a plan evaluates a function depends on the views, triggers and defaults that the function reaches.
+///
+/// # Safety
+/// As for [`note_calls`], but the plan may be the router's placeholder.
+#[pg_guard]
+pub unsafe extern "C-unwind" fn depend_on_calls(plan: *mut PlannedStmt, calls: *mut List) {
+    // SAFETY: nothing else refers to the new plan yet, and `calls` is a list of OID lists.
+    let (plan, calls) = unsafe { (Ref::of(plan), NodeList::new(calls)) };
+    for function in calls.lists().flat_map(NodeList::oids) {
+        Effects::of(function).relations.iter().for_each(|relation| plan_notes::depend_on_relation(plan, *relation));
+    }
 }
