@@ -13,6 +13,7 @@ use crate::pg::server::process;
 use pgrx::PgSqlErrorCode;
 use serde::de::DeserializeOwned;
 use std::ffi::CString;
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -84,6 +85,18 @@ impl Source {
     pub fn major_version(&self) -> u32 {
         let version = self.connection.parameter(c"server_version");
         version.split(|c: char| !c.is_ascii_digit()).next().and_then(|major| major.parse().ok()).unwrap_or(0)
+    }
+
+    /// Lets a thread watch the connection without using it.
+    pub(super) fn duplicate_socket(&self) -> OwnedFd {
+        let socket = self.connection.socket();
+        if socket < 0 {
+            failure(&self.connection, None).raise();
+        }
+        // SAFETY: libpq keeps the socket open until the next call on this connection, and the borrow ends before that.
+        let duplicate = unsafe { BorrowedFd::borrow_raw(socket) }.try_clone_to_owned();
+        let failed = |error| OrochiError::OutOfMemory { detail: format!("Could not duplicate a socket: {error}.") };
+        duplicate.map_err(failed).or_raise()
     }
 
     /// Runs statements or a replication command, and returns the first row of the last result. A COPY is left running.

@@ -99,7 +99,7 @@ pub fn check_continuity(endpoint: &Endpoint, control: &Source, mirror: &Mirror) 
         return Ok(());
     }
     let (replication, confirmed) = start(endpoint, control, mirror, last.position)?;
-    let is_replayed = last.is_replayed(&mut Stream::new(replication, confirmed), confirmed, applied);
+    let is_replayed = last.is_replayed(&mut Stream::new(replication, control, confirmed), confirmed, applied);
     if is_replayed { Ok(()) } else { Err(went_back(applied)) }
 }
 
@@ -117,7 +117,7 @@ fn check_position(control: &Source, mirror: &Mirror) -> Result<Lsn, String> {
 /// Streams from the mirror's position, which must be durable. Fails like [`check`].
 pub fn stream(endpoint: &Endpoint, control: &Source, mirror: &Mirror) -> Result<Stream, String> {
     let applied = mirror.applied_lsn.unwrap_or_default();
-    start(endpoint, control, mirror, applied).map(|(replication, _)| Stream::new(replication, applied))
+    start(endpoint, control, mirror, applied).map(|(replication, _)| Stream::new(replication, control, applied))
 }
 
 /// Also returns the slot's position.

@@ -1,4 +1,7 @@
 //! Receives the replication stream on a thread. The source keeps decoding, and gets its replies, while the worker writes or waits for a lock.
+//!
+//! A WAL sender that gets replies delays its server's shutdown until all that it has sent is acknowledged. A fast shutdown ends ordinary
+//! connections first, so the thread closes the stream when the session's control connection ends, whatever the worker is doing.
 
 use super::connection::{Source, failure};
 use super::{Lsn, pgoutput};
@@ -9,6 +12,7 @@ use crate::pg::error::report::Report;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::process;
 use crate::pg::types::POSTGRES_EPOCH_SECONDS;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, mpsc};
@@ -21,6 +25,11 @@ const REPLY_INTERVAL: Duration = Duration::from_millis(200);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The source sends each message at once. Not waking up for each lets TCP combine them, which saves CPU on both sides.
 const COALESCING_DELAY: Duration = Duration::from_millis(2);
+/// The event of `poll` for a socket that the other side has closed, even if it has unread data.
+#[cfg(target_os = "linux")]
+const PEER_CLOSED: i16 = libc::POLLRDHUP;
+#[cfg(not(target_os = "linux"))]
+const PEER_CLOSED: i16 = libc::POLLHUP;
 
 /// Messages, each preceded by its length.
 type Chunk = Result<Vec<u8>, Box<Report>>;
@@ -42,12 +51,13 @@ pub struct Stream {
 
 impl Stream {
     /// Takes a connection that has run START_REPLICATION.
-    pub(super) fn new(source: Source, acknowledged: Lsn) -> Self {
+    pub(super) fn new(source: Source, control: &Source, acknowledged: Lsn) -> Self {
+        let control = control.duplicate_socket();
         let is_fenced = fence::watch();
         let shared = Arc::new(Shared { acknowledged: acknowledged.0.into(), ..Shared::default() });
         let ((sender, chunks), state) = (mpsc::channel(), shared.clone());
         let thread = process::spawn_thread("mirror receiver", move || {
-            if let Err(error) = receive(&source.connection, &state, &sender, is_fenced) {
+            if let Err(error) = receive(&source.connection, &control, &state, &sender, is_fenced) {
                 sender.send(Err(error)).ok();
             }
         });
@@ -88,6 +98,7 @@ impl Drop for Stream {
 
 fn receive(
     connection: &Connection,
+    control: &OwnedFd,
     shared: &Shared,
     chunks: &mpsc::Sender<Chunk>,
     is_fenced: impl Fn() -> bool,
@@ -103,6 +114,9 @@ fn receive(
             }));
         }
         if Instant::now() >= next_reply {
+            if socket::poll(control.as_raw_fd(), PEER_CLOSED, 0) {
+                return Err(failure(connection, None).into());
+            }
             next_reply = Instant::now() + REPLY_INTERVAL;
             let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as i64 - POSTGRES_EPOCH_SECONDS * 1_000_000;
             // The next read reports a failure, with the source's message if there is one.
