@@ -10,7 +10,8 @@ objects (step, number, name, class, target, definition, owner) AS (
         format('CREATE SCHEMA IF NOT EXISTS %I', n.nspname), n.nspowner FROM schemas n
     UNION ALL SELECT 3, c.oid::bigint, 'collation ' || c.oid::regcollation, 'pg_collation'::regclass, 'COLLATION ' || c.oid::regcollation,
         format('CREATE COLLATION %s (%s, PROVIDER = %s, DETERMINISTIC = %s)', c.oid::regcollation,
-            coalesce('LOCALE = ' || quote_literal(coalesce(to_jsonb(c) ->> 'colllocale', to_jsonb(c) ->> 'colliculocale')), format('LC_COLLATE = %L, LC_CTYPE = %L', c.collcollate, c.collctype)),
+            coalesce('LOCALE = ' || quote_literal(coalesce(to_jsonb(c) ->> 'colllocale', to_jsonb(c) ->> 'colliculocale')), format('LC_COLLATE = %L, LC_CTYPE = %L', c.collcollate, c.collctype))
+                || concat(', RULES = ' || quote_literal(to_jsonb(c) ->> 'collicurules')),
             CASE c.collprovider WHEN 'i' THEN 'icu' WHEN 'b' THEN 'builtin' ELSE 'libc' END, CASE WHEN c.collisdeterministic THEN 'true' ELSE 'false' END), c.collowner
         FROM pg_collation c JOIN schemas n ON n.oid = c.collnamespace
     UNION ALL SELECT 3, t.oid::bigint, 'type ' || t.oid::regtype, 'pg_type'::regclass, 'TYPE ' || t.oid::regtype, CASE t.typtype
