@@ -107,3 +107,12 @@ COMMENT ON FUNCTION orochi.reset_load_stats IS 'discards the statistics of shard
 
 REVOKE EXECUTE ON FUNCTION orochi_internal.load_request, orochi.reset_load_stats FROM PUBLIC;
 GRANT SELECT ON orochi.stat_statements, orochi.stat_shards, orochi.stat_tenants TO PUBLIC;
+-- The rehearsal of a mirror's cutover.
+ALTER TABLE orochi_internal.mirror_request DROP CONSTRAINT mirror_request_kind_check,
+    ADD CONSTRAINT mirror_request_kind_check CHECK (kind IN ('wait', 'verify', 'cutover', 'unverified_cutover', 'rehearsal'));
+CREATE PROCEDURE orochi.rehearse_cutover(name text, timeout interval DEFAULT NULL)
+    LANGUAGE plpgsql AS $$ BEGIN CALL orochi_internal.await_mirror(name, 'rehearsal', timeout); END $$;
+COMMENT ON PROCEDURE orochi.rehearse_cutover IS 'lists all that the cutover of a mirror would refuse, and changes nothing';
+CREATE FUNCTION orochi.ignore_mirror_definition(name text, pattern text) RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'ignore_mirror_definition_wrapper';
+COMMENT ON FUNCTION orochi.ignore_mirror_definition IS 'adds to the definitions that may differ between a mirror and its source';

@@ -10,6 +10,7 @@ use crate::pg::error::report::Report;
 use crate::pg::pg_sys::Oid;
 use crate::pg::{server, spi};
 use pgrx::datum::{DatumWithOid, JsonB};
+use pgrx::spi::quote_literal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -110,6 +111,18 @@ impl Mirror {
     pub fn covers(&self, schema: Option<&str>) -> bool {
         let is_named = |it: &String| Some(it.as_str()) == schema;
         self.schemas.iter().any(|it| it == "*" || is_named(it)) && !self.excluded_schemas.iter().any(is_named)
+    }
+
+    /// Whether `ignore_mirror_definitions` covers a key.
+    pub fn ignores(&self, key: &str) -> bool {
+        let patterns = self.ignored_definitions.clone();
+        patterns.is_some_and(|patterns| local::holds("$1 LIKE ANY ($2)", &[key.into(), patterns.into()]))
+    }
+
+    /// The statement that adds a key to the ignored ones.
+    pub fn sql_ignore(&self, key: &str) -> String {
+        let pattern = key.replace('\\', "\\\\").replace('%', "\\%").replace('_', "\\_");
+        format!("SELECT orochi.ignore_mirror_definition({}, {})", quote_literal(&self.name), quote_literal(pattern))
     }
 
     /// Where the copy of a source table or sequence belongs.

@@ -21,6 +21,14 @@ pub fn holds(condition: &str, arguments: &[DatumWithOid]) -> bool {
     value(condition, arguments) == Some(true)
 }
 
+/// Those of the quoted roles that do not exist, each once.
+pub fn missing_roles(roles: Vec<String>) -> Vec<String> {
+    query(
+        "SELECT to_json(r) FROM (SELECT DISTINCT unnest($1)) u (r) WHERE to_regrole(r) IS NULL ORDER BY r",
+        &[roles.into()],
+    )
+}
+
 /// Always quotes, because the two servers may have different keywords.
 pub fn quote(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))

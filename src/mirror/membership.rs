@@ -137,10 +137,12 @@ pub fn adopt(mirror: &Mirror, table: &mut Table, definition: &Definition) -> Vec
 fn provide_target(mirror: &Mirror, definition: &Definition) -> Oid {
     let name = mirror.local_name(&definition.version.name);
     server::begin_writing();
+    types::provide_extensions(definition);
     types::follow(&Definition::default(), definition, &[]);
     if name.local_relation().is_none() {
         let table_type = std::ffi::CString::new(mirror.table_type.as_str()).ok();
-        server::with_setting(c"orochi.default_table_type", table_type.as_deref(), || tables::create(&name, definition));
+        let create = || tables::create(mirror, &name, definition);
+        server::with_setting(c"orochi.default_table_type", table_type.as_deref(), create);
     }
     let target = name.local_relation().unwrap_or_default();
     call_propagation::lock_ddl(target);

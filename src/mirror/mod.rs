@@ -6,6 +6,7 @@
 //! - [`worker`] runs one [`session`] after another, which [`apply`]s the changes of a [`source`] to each [`target`].
 //! - [`sync`] follows [`schema`] changes and copies tables. [`membership`] decides which tables are mirrored.
 //! - [`definitions`] compares all other objects. [`suspension`] keeps a table's failure from the others.
+//! - The source's expressions run in its [`environment`]. [`locale`] compares what no DDL can change.
 //! - [`verify`] compares both sides, and [`cutover`] ends a mirror, while their [`caller`] waits. [`guard`] protects its targets until then.
 
 mod apply;
@@ -13,10 +14,12 @@ mod caller;
 mod catalog;
 mod cutover;
 mod definitions;
+mod environment;
 mod errors;
 pub mod guard;
 mod health;
 mod local;
+mod locale;
 mod membership;
 mod owners;
 mod preflight;

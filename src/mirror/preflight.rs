@@ -5,7 +5,7 @@ use super::schema::{Name, inheritance};
 use super::source::catalog::Selection;
 use super::source::slot::History;
 use super::source::{Endpoint, Source};
-use super::{catalog, errors, local, membership};
+use super::{catalog, errors, local, locale, membership};
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::subtransaction;
 
@@ -108,6 +108,11 @@ impl<'a> Preflight<'a> {
     pub fn check_server(&mut self, allows_unlimited_wal: bool) {
         let publication = self.mirror.publication.as_deref().unwrap_or_default();
         self.problems.extend(self.source.query(SERVER_PROBLEMS, &[&allows_unlimited_wal.to_string(), publication]));
+        if let Some(detail) = locale::compare(&self.source).locale {
+            let what = format!("the source of mirror \"{}\" has another default collation", self.mirror.name);
+            let hint = "To keep the source's behavior, create the mirror in a database with its locale. Otherwise a cutover needs orochi.ignore_mirror_definitions().";
+            errors::not_ready(what, detail, hint).warn();
+        }
     }
 
     /// Creates the targets, and raises all problems that were found.

@@ -20,6 +20,7 @@ pub enum Kind {
     Verify,
     Cutover,
     UnverifiedCutover,
+    Rehearsal,
 }
 
 #[derive(Deserialize)]

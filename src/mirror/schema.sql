@@ -71,7 +71,7 @@ CREATE TABLE orochi_internal.mirror_table (
 CREATE TABLE orochi_internal.mirror_request (
     request_id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
     mirror_id  int NOT NULL REFERENCES orochi_internal.mirror ON DELETE CASCADE,
-    kind       text NOT NULL CHECK (kind IN ('wait', 'verify', 'cutover', 'unverified_cutover')),
+    kind       text NOT NULL CHECK (kind IN ('wait', 'verify', 'cutover', 'unverified_cutover', 'rehearsal')),
     expires_at timestamptz NOT NULL DEFAULT clock_timestamp() + interval '10 s',
     notices    text[],
     error      jsonb
@@ -102,6 +102,9 @@ COMMENT ON FUNCTION orochi.resync_mirror IS 'copies some or all tables of a mirr
 CREATE FUNCTION orochi.ignore_mirror_definitions(name text, patterns text[]) RETURNS void
     LANGUAGE c AS 'MODULE_PATHNAME', 'ignore_mirror_definitions_wrapper';
 COMMENT ON FUNCTION orochi.ignore_mirror_definitions IS 'sets the definitions that may differ between a mirror and its source';
+CREATE FUNCTION orochi.ignore_mirror_definition(name text, pattern text) RETURNS void
+    LANGUAGE c AS 'MODULE_PATHNAME', 'ignore_mirror_definition_wrapper';
+COMMENT ON FUNCTION orochi.ignore_mirror_definition IS 'adds to the definitions that may differ between a mirror and its source';
 CREATE FUNCTION orochi.move_mirror(name text, node int) RETURNS void
     LANGUAGE c AS 'MODULE_PATHNAME', 'move_mirror_wrapper';
 COMMENT ON FUNCTION orochi.move_mirror IS 'moves a mirror to another node';
@@ -165,6 +168,9 @@ COMMENT ON PROCEDURE orochi.wait_for_mirror IS 'waits until a mirror has all tha
 CREATE PROCEDURE orochi.verify_mirror(name text, timeout interval DEFAULT NULL)
     LANGUAGE plpgsql AS $$ BEGIN CALL orochi_internal.await_mirror(name, 'verify', timeout); END $$;
 COMMENT ON PROCEDURE orochi.verify_mirror IS 'compares the tables of a mirror with their sources, and fails if they differ';
+CREATE PROCEDURE orochi.rehearse_cutover(name text, timeout interval DEFAULT NULL)
+    LANGUAGE plpgsql AS $$ BEGIN CALL orochi_internal.await_mirror(name, 'rehearsal', timeout); END $$;
+COMMENT ON PROCEDURE orochi.rehearse_cutover IS 'lists all that the cutover of a mirror would refuse, and changes nothing';
 CREATE PROCEDURE orochi.cutover_mirror(name text, verify boolean DEFAULT true, timeout interval DEFAULT NULL)
     LANGUAGE plpgsql AS $$ BEGIN CALL orochi_internal.await_mirror(name, CASE WHEN NOT verify THEN 'unverified_cutover' ELSE 'cutover' END, timeout); END $$;
 COMMENT ON PROCEDURE orochi.cutover_mirror IS 'applies the last changes of a mirror, copies sequences, and makes its tables writable';

@@ -150,8 +150,9 @@ impl<'a> Session<'a> {
                 match request.kind {
                     _ if self.mirror.state != State::Running => {}
                     Kind::Wait => server::transaction(|| request.complete(&[])),
-                    Kind::Verify => {
-                        request.serve(|| verify::serve(self, &request));
+                    Kind::Verify | Kind::Rehearsal => {
+                        let serve = if request.kind == Kind::Verify { verify::serve } else { cutover::rehearse };
+                        request.serve(|| serve(self, &request));
                         // Its snapshots may have found new tables.
                         self.complete_copies();
                     }

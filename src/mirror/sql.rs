@@ -191,18 +191,32 @@ fn resync_mirror(name: NotNull<&str>, tables: Option<Names>) {
     });
 }
 
+fn check_pattern(pattern: Option<&str>) {
+    let Some(pattern) = pattern else { OrochiError::NullArgument { argument: "a pattern".into() }.raise() };
+    if pattern.replace("\\\\", "").ends_with('\\') {
+        let hint = "A LIKE pattern must not end with the escape character.".into();
+        OrochiError::InvalidOption { what: format!("invalid pattern \"{pattern}\""), hint }.raise();
+    }
+}
+
 #[pg_extern(sql = false)]
 fn ignore_mirror_definitions(name: NotNull<&str>, patterns: NotNull<Names>) {
     modify("ignore_mirror_definitions", name.0, [patterns.0.clone().into()], |mirror, operation| {
-        for pattern in &patterns.0 {
-            let Some(pattern) = pattern else { OrochiError::NullArgument { argument: "a pattern".into() }.raise() };
-            if pattern.replace("\\\\", "").ends_with('\\') {
-                let hint = "A LIKE pattern must not end with the escape character.".into();
-                OrochiError::InvalidOption { what: format!("invalid pattern \"{pattern}\""), hint }.raise();
-            }
-        }
+        patterns.0.iter().for_each(|pattern| check_pattern(pattern.as_deref()));
         operation.details(json!({"patterns": patterns.0}));
         mirror.update("ignored_definitions = $1", &[patterns.0.clone().into()]);
+    });
+}
+
+#[pg_extern(sql = false)]
+fn ignore_mirror_definition(name: NotNull<&str>, pattern: NotNull<&str>) {
+    modify("ignore_mirror_definition", name.0, [pattern.0.into()], |mirror, operation| {
+        check_pattern(Some(pattern.0));
+        operation.details(json!({"patterns": [pattern.0]}));
+        mirror.update(
+            "ignored_definitions = array_append(array_remove(ignored_definitions, $1), $1)",
+            &[pattern.0.into()],
+        );
     });
 }
 

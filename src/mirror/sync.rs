@@ -300,7 +300,7 @@ impl Step {
     }
 
     fn clear(&mut self) {
-        Target::write(&self.table, |target| target.delete("true"));
+        Target::write(&self.table, |target| target.delete(&self.table.definition, "true"));
         self.table.invalidate();
         self.damage = Damage::All;
     }
@@ -310,7 +310,7 @@ impl Step {
         let (table, target) = (&self.table, Target::require(&self.table));
         let clear = || {
             if let Damage::Rows(condition) = &self.damage {
-                Target::write(table, |target| target.delete(condition));
+                Target::write(table, |target| target.delete(&table.definition, condition));
             }
         };
         let follow = || partitions::follow(&session.mirror, target, &self.old, &table.definition, clear);
@@ -325,7 +325,7 @@ impl Step {
             })
         };
         if let Damage::Rows(condition) = &self.damage {
-            Target::write(table, |target| target.delete(condition));
+            Target::write(table, |target| target.delete(&table.definition, condition));
             copy(&format!("({condition}) AND {}", slice_condition(table, "<=", table.copied_through)));
         } else if table.state == TableState::Resyncing {
             (self.table.rows_copied, self.table.state) = (copy("true"), TableState::Ready);

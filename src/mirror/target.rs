@@ -1,6 +1,7 @@
 //! A local table while the worker reads or writes it.
 
 use super::catalog::Table;
+use super::environment::Work;
 use super::schema::{Definition, tables};
 use super::{errors, local, suspension};
 use crate::cluster::failover::fence;
@@ -73,8 +74,9 @@ impl Target {
     }
 
     /// Also replaces TRUNCATE, which would block readers, and show older snapshots an empty table.
-    pub fn delete(&self, condition: &str) {
-        spi::run(&format!("DELETE FROM {} WHERE {condition}", self.sql));
+    pub fn delete(&self, definition: &Definition, condition: &str) {
+        let statement = format!("DELETE FROM {} WHERE {condition}", self.sql);
+        definition.environment.apply(Work::Lookup, || spi::run(&statement));
     }
 
     /// Inserts the lines that `read` appends until it returns false, through the same paths as a user's COPY. Returns their number.
@@ -91,7 +93,8 @@ impl Target {
             rows
         };
         let statement = format!("COPY {} ({}) FROM STDIN", self.name, definition.sql_columns());
-        copy::from_reader(&statement, read, execute).unwrap_or_else(|| {
+        let rows = definition.environment.apply(Work::Copy, || copy::from_reader(&statement, read, execute));
+        rows.unwrap_or_else(|| {
             OrochiError::Forbidden { what: format!("the owner of table {} may not insert into it", self.name) }.raise()
         })
     }

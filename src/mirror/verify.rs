@@ -31,6 +31,11 @@ pub fn serve(session: &mut Session, request: &Request) {
     }
 }
 
+/// Records in each table's `problem` how it differs. False if the request was answered with an error.
+pub fn mark_differing(session: &mut Session, request: &Request) -> bool {
+    at_snapshots(session, Some(request)).is_some()
+}
+
 /// A restore may have omitted rows. Has the next synchronization copy those tables again.
 pub fn invalidate_differing(session: &mut Session) {
     at_snapshots(session, None);

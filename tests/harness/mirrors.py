@@ -12,6 +12,8 @@ SOURCE_CONFIG = {"max_slot_wal_keep_size": "20GB"}
 #: Makes both sides print equal values equally.
 STYLES = ("SET datestyle = ISO; SET intervalstyle = postgres; SET timezone = UTC; SET extra_float_digits = 3; SET bytea_output = hex;"
           "SET search_path = public; SET quote_all_identifiers = off;")
+#: The lines of a dump that come from initdb and from a cluster.
+LOCAL_LINES = "COMMENT ON DATABASE db IS 'default administrative connection database';|GRANT CONNECT ON DATABASE db TO orochi_node;"
 #: A value that is stored out of line.
 LARGE = "(SELECT string_agg(md5(random()::text), E'\\t') FROM generate_series(1, 200))"
 
@@ -86,9 +88,9 @@ class Pair:
     def await_table(self, table, status):
         process.wait_until(lambda: self.tables().get(table) == status, 90, f"table {table} is {status}")
 
-    def refusal(self):
-        """The script with which a cutover is refused."""
-        outcome = self.attempt("CALL orochi.cutover_mirror('m')")
+    def refusal(self, procedure="cutover_mirror"):
+        """The script with which a cutover or its rehearsal is refused."""
+        outcome = self.attempt(f"CALL orochi.{procedure}('m')")
         assert outcome.error and "definitions differ" in outcome.error[2], outcome
         return outcome.detail
 
@@ -96,14 +98,15 @@ class Pair:
         """Also compares the schemas with pg_dump, which the mirror does not use."""
         self.here("CALL orochi.cutover_mirror('m')")
         theirs, ours = self.dumps()
-        assert (sorted(theirs - ours), sorted(ours - theirs)) == ([], [])
+        assert theirs == ours, f"only on the source: {sorted(theirs - ours)}\nonly here: {sorted(ours - theirs)}"
 
     def dumps(self):
-        """The entries of both schemas, without storage and distribution."""
-        for dsn in (self.dsn, self.server.dsn(self.database)):
-            dump = self.server.run("pg_dump", "--schema-only", "--no-table-access-method", "--no-security-labels", "-N", "orochi*", dsn).stdout
+        """The entries of `pg_dump --create` for both databases, without their names, storage and distribution."""
+        for dsn, name in ((self.dsn, self.source_database), (self.server.dsn(self.database), self.database)):
+            dump = self.server.run("pg_dump", "--create", "--schema-only", "--no-table-access-method", "--no-security-labels", "-N", "orochi*", dsn).stdout
+            dump = re.sub(f"(?m)^({LOCAL_LINES})$", "", dump.replace(f"DATABASE {name}", "DATABASE db"))
             entries = (re.sub(r"(?m)^((--|\\|SET ).*)?\n", "", entry) for entry in re.split(r"(?m)^(?=-- Name: )", dump)[1:])
-            yield {entry for entry in entries if "EXTENSION" not in entry or "orochi" not in entry}
+            yield {entry for entry in entries if entry and ("EXTENSION" not in entry or "orochi" not in entry)}
 
     def drop(self):
         self.here("SELECT orochi.drop_mirror(name, force => true) FROM orochi.mirrors")

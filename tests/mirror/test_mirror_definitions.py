@@ -76,9 +76,8 @@ def test_refusal_is_a_repair_script(pair):
     pair.here('CREATE TABLE t (v int CONSTRAINT "line\nbreak" CHECK (v > 0), id int); GRANT SELECT ON t TO PUBLIC')
     pair.create()
     pair.there("DROP TABLE gone")
-    pair.here(pair.refusal())
     script = pair.refusal()
-    for expected in (f"CREATE ROLE {role};", "CREATE EXTENSION pageinspect", "DROP CONSTRAINT", "REVOKE SELECT"):
+    for expected in (f"CREATE ROLE {role};", "DROP TABLE public.gone", "CREATE EXTENSION pageinspect", "DROP CONSTRAINT", "REVOKE SELECT"):
         assert expected in script
     pair.check("t")
     pair.here(script)

@@ -3,6 +3,7 @@
 use super::batch::{Batch, Row};
 use super::line;
 use super::lookup::Lookup;
+use crate::mirror::environment::Work;
 use crate::mirror::errors;
 use crate::mirror::local::{self, join};
 use crate::mirror::schema::{Column, Definition};
@@ -24,10 +25,14 @@ pub struct Writer<'a> {
 
 impl Writer<'_> {
     /// False if a row needs a value that retention has dropped, so that the table must be copied again.
-    pub fn write(&self, mut batch: Batch) -> bool {
+    pub fn write(&self, batch: Batch) -> bool {
         self.target.require_columns(self.definition);
+        self.definition.environment.apply(Work::Lookup, || self.write_rows(batch))
+    }
+
+    fn write_rows(&self, mut batch: Batch) -> bool {
         if batch.is_truncated {
-            self.target.delete("true");
+            self.target.delete(self.definition, "true");
         }
         batch.rows.retain(|row| row.copies != 0 && self.is_retained(&row.line));
         let partial = Vec::from_iter(batch.rows.extract_if(.., |row| row.origin.is_some()));
@@ -71,7 +76,7 @@ impl Writer<'_> {
         let (values, table) = (join(self.definition.stored().map(output), ", "), &self.target.sql);
         let query = format!("SELECT k.n, ARRAY[{values}] FROM {table} t, {}", lookup.join());
         let cursor = spi::Cursor::open_writable(&query, &lookup.arguments);
-        // SAFETY: `write` closes the file before it returns, and so before the current memory context ends.
+        // SAFETY: `write_rows` closes the file before it returns, and so before the current memory context ends.
         let (mut spool, mut count) = (unsafe { TempFile::create() }, 0);
         while let found @ [_, ..] = &fetch(&cursor)[..] {
             for (number, values) in found {

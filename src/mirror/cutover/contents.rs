@@ -1,6 +1,8 @@
 //! The data that logical decoding does not cover: sequences, large objects, and the tables in which extensions keep their users' rows.
 
+use super::Mode;
 use crate::mirror::catalog::{Mirror, Table};
+use crate::mirror::environment::Environments;
 use crate::mirror::local::{self, script_entry};
 use crate::mirror::source::Source;
 use crate::mirror::{errors, session};
@@ -25,11 +27,23 @@ const LARGE_OBJECTS: &str = "SELECT json_build_array(oid::bigint, format('ALTER 
             CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END), '; ') FROM aclexplode(nullif(lomacl, '{}')) WHERE grantee <> lomowner),
         'COMMENT ON LARGE OBJECT ' || oid || ' IS ' || quote_literal(obj_description(oid, 'pg_largeobject')))
     FROM pg_largeobject_metadata WHERE oid > $1 ORDER BY oid LIMIT $2";
+/// The roles that large objects name.
+const LARGE_OBJECT_ROLES: &str = "SELECT to_json(role::regrole) FROM (SELECT lomowner FROM pg_largeobject_metadata
+    UNION SELECT grantee FROM pg_largeobject_metadata, aclexplode(nullif(lomacl, '{}'))) r (role) WHERE role <> 0";
 
-pub fn copy_sequence(source: &Source, theirs: &str, ours: &str) {
+/// The quoted roles that the large objects need here.
+pub fn roles(mirror: &Mirror, source: &Source) -> Vec<String> {
+    let is_needed = mirror.covers(None) && !mirror.ignores("large objects");
+    if is_needed { source.query(LARGE_OBJECT_ROLES, &[]) } else { Vec::new() }
+}
+
+/// No rollback undoes this, so only the cutover sets the value.
+pub(super) fn copy_sequence(source: &Source, theirs: &str, ours: &str, mode: Mode) {
     let (value, is_called): (i64, bool) =
         source.value(&format!("SELECT json_build_array(last_value, is_called) FROM {theirs}"), &[]);
-    spi::execute("SELECT setval($1::regclass, $2, $3)", &[ours.into(), value.into(), is_called.into()]);
+    if mode == Mode::Cutover {
+        spi::execute("SELECT setval($1::regclass, $2, $3)", &[ours.into(), value.into(), is_called.into()]);
+    }
 }
 
 /// Local data is never overwritten.
@@ -44,28 +58,25 @@ pub struct Contents<'a> {
     mirror: &'a Mirror,
     /// Has an open transaction.
     source: &'a Source,
-    copies: bool,
+    mode: Mode,
     /// Entries of a repair script.
     pub differences: Vec<String>,
     pub notices: Vec<String>,
 }
 
 impl<'a> Contents<'a> {
-    /// Compares both sides. With `copies`, also copies what is missing.
-    pub fn compare(mirror: &'a Mirror, tables: &[Table], source: &'a Source, copies: bool) -> Self {
+    /// Compares both sides. Except for a preview, also copies what is missing.
+    pub(super) fn compare(mirror: &'a Mirror, tables: &[Table], source: &'a Source, mode: Mode) -> Self {
         session::report_activity("comparing large objects and the tables of extensions");
-        let mut contents = Self { mirror, source, copies, differences: Vec::new(), notices: Vec::new() };
+        let mut contents = Self { mirror, source, mode, differences: Vec::new(), notices: Vec::new() };
         source.run("SAVEPOINT contents");
         contents.extension_tables(tables);
         contents.large_objects();
         contents
     }
 
-    fn is_ignored(&self, key: &str) -> bool {
-        self.mirror
-            .ignored_definitions
-            .clone()
-            .is_some_and(|all| local::holds("$1 LIKE ANY ($2)", &[key.into(), all.into()]))
+    fn copies(&self) -> bool {
+        self.mode != Mode::Preview
     }
 
     /// Returns whether the data is still missing.
@@ -75,7 +86,7 @@ impl<'a> Contents<'a> {
             Ok(Outcome::Differs) => {
                 self.differences.push(script_entry(&format!("{key}: the local data differs"), removal))
             }
-            Ok(outcome) => return outcome == Outcome::Missing && !self.copies,
+            Ok(outcome) => return outcome == Outcome::Missing && !self.copies(),
             Err(failure) if errors::is_transient_code(failure.code()) => {
                 failure.raise_as(format!("could not compare {key}"))
             }
@@ -99,13 +110,13 @@ impl<'a> Contents<'a> {
             }
             let is_chosen = self.mirror.covers(Some(&schema)) && self.mirror.target_schema.is_none();
             let twin = ours.iter().find(|it| (&it.0, &it.3) == (&extension, &name));
-            let Some((_, table, .., own_condition)) = twin.filter(|_| is_chosen && !self.is_ignored(&key)) else {
+            let Some((_, table, .., own_condition)) = twin.filter(|_| is_chosen && !self.mirror.ignores(&key)) else {
                 self.notices.push(format!("not copied: {key}, of extension {extension}"));
                 continue;
             };
             let compare = |it: &Self| match is_sequence {
-                true if it.copies => {
-                    copy_sequence(it.source, &name, &name);
+                true if it.copies() => {
+                    copy_sequence(it.source, &name, &name, it.mode);
                     Outcome::Equal
                 }
                 true => Outcome::Equal,
@@ -129,23 +140,22 @@ impl<'a> Contents<'a> {
             return Outcome::Equal;
         } else if !found.is_empty() {
             return Outcome::Differs;
-        } else if self.copies {
+        } else if self.copies() {
             let casts = "SELECT string_agg(format('(r ->> %L)::%s', attname, format_type(atttypid, atttypmod)), ', ' ORDER BY n)
                 FROM json_object_keys($2::json) WITH ORDINALITY k (name, n) JOIN pg_attribute ON attrelid = $1 AND attname = k.name";
             let outputs = "SELECT string_agg(format('%I::text', attname), ', ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped AND attgenerated = ''";
             let outputs: String = self.source.value(outputs, &[name]);
+            let environment = Environments::read(self.source).of(None);
             self.source.run(&format!("DECLARE contents CURSOR FOR SELECT to_json(to_json(r.*)::text) FROM (SELECT {outputs} FROM {name} {theirs}) r"));
             while let rows @ [first, ..] =
                 &self.source.query::<String>(&format!("FETCH {BATCH} FROM contents"), &[])[..]
             {
                 let _scratch = ScratchContext::enter();
                 let values: String = local::value(casts, &[table.into(), first.as_str().into()]).unwrap_or_default();
-                spi::execute(
-                    &format!(
-                        "INSERT INTO {name} ({columns}) OVERRIDING SYSTEM VALUE SELECT {values} FROM unnest($1::json[]) r"
-                    ),
-                    &[rows.to_vec().into()],
+                let insert = format!(
+                    "INSERT INTO {name} ({columns}) OVERRIDING SYSTEM VALUE SELECT {values} FROM unnest($1::json[]) r"
                 );
+                environment.run_ddl(|| _ = spi::execute(&insert, &[rows.to_vec().into()]));
             }
             self.source.run("CLOSE contents");
         }
@@ -159,7 +169,7 @@ impl<'a> Contents<'a> {
             &self.source.query::<Row>(LARGE_OBJECTS, &[&last.to_string(), &BATCH.to_string()])[..]
             && self.differences.len() < BATCH
         {
-            if !self.mirror.covers(None) || self.is_ignored("large objects") {
+            if !self.mirror.covers(None) || self.mirror.ignores("large objects") {
                 return self.notices.push("not copied: large objects".into());
             }
             for (oid, owner, privileges, comment) in batch {
@@ -171,10 +181,11 @@ impl<'a> Contents<'a> {
                         ("privilege on", privileges.as_ref()),
                         ("owner of", Some(owner)),
                     ];
-                    for (kind, statement) in attributes.into_iter().filter(|_| it.copies && outcome != Outcome::Differs)
+                    for (kind, statement) in
+                        attributes.into_iter().filter(|_| it.copies() && outcome != Outcome::Differs)
                     {
                         statement
-                            .filter(|_| !it.is_ignored(&format!("{kind} {key}")))
+                            .filter(|_| !it.mirror.ignores(&format!("{kind} {key}")))
                             .into_iter()
                             .for_each(|sql| spi::run(sql));
                     }
@@ -193,7 +204,7 @@ impl<'a> Contents<'a> {
         })
         .is_some();
         if !exists {
-            if !self.copies {
+            if !self.copies() {
                 return Outcome::Missing;
             }
             spi::run(&format!("SELECT lo_create('{oid}')"));

@@ -1,10 +1,9 @@
 //! Ends a mirror: locks out the source's writers, applies their last changes, and makes the targets ordinary tables.
 
 mod contents;
+mod review;
 
 use super::catalog::{State, TableState};
-use super::definitions::Comparison;
-use super::local::{self, join, script_entry};
 use super::requests::{Kind, Request};
 use super::session::{Session, report_activity};
 use super::source::protection::{self, LockWatch};
@@ -16,19 +15,30 @@ use crate::pg::error::OrochiError;
 use crate::pg::server::{self, worker};
 use crate::pg::spi;
 use crate::pg::transaction::subtransaction;
-use contents::Contents;
 use pgrx::spi::quote_literal;
+use review::Review;
 use std::time::Duration;
 
 /// How long the source's writers can be blocked. One that arrives makes the cutover fail in any case.
 const MAX_BLOCKING: Duration = Duration::from_secs(1);
-/// In one message.
-const MAX_LISTED_DIFFERENCES: usize = 2000;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    /// Only compares.
+    Preview,
+    /// Makes only changes that a rollback undoes.
+    Rehearsal,
+    Cutover,
+}
 
 /// The request is answered by [`super::worker`], after it has cleaned up the source.
 pub fn serve(session: &mut Session, request: &Request) {
+    with_local_lock_timeout(session, |session| with_locked_source(session, request));
+}
+
+fn with_local_lock_timeout(session: &mut Session, body: impl FnOnce(&mut Session)) {
     worker::set(&[(c"lock_timeout", LOCAL_LOCK_TIMEOUT)]);
-    let outcome = errors::attempt(|| with_locked_source(session, request));
+    let outcome = errors::attempt(|| body(session));
     worker::set(&[(c"lock_timeout", c"0")]);
     if let Err(error) = outcome {
         if errors::is_lock_conflict(&error) {
@@ -63,7 +73,7 @@ fn with_locked_source(session: &mut Session, request: &Request) {
         report_activity("cutting over");
         server::transaction(|| {
             session.tables.iter().for_each(membership::release);
-            notices.extend(bring_over(session, &locker));
+            notices.extend(Review::bring_over(session, &locker, Mode::Cutover).into_notices(&session.mirror));
             request.require_caller();
             require_no_writers(&locker);
             request.complete(&notices);
@@ -84,73 +94,40 @@ fn unless_evicted(body: impl FnOnce()) {
     }
 }
 
-/// Makes all but the mirrored rows equal the source's, or fails with a script that does. Returns notices.
-fn bring_over(session: &Session, source: &Source) -> Vec<String> {
-    let Session { mirror, tables, .. } = session;
-    let mut differences = dropped_tables(session, true);
-    let mut comparison = Comparison::complete(mirror, tables, source);
-    let mut notices = Vec::new();
-    if differences.is_empty() {
-        comparison.expire_contents();
-        comparison.reconcile();
-        let contents = Contents::compare(mirror, tables, source, true);
-        (differences, notices) = (
-            [comparison.differences(), contents.differences].concat(),
-            [comparison.notices(), contents.notices].concat(),
-        );
+/// Does all that a cutover would, without locking the source's tables, and rolls it back.
+pub fn rehearse(session: &mut Session, request: &Request) {
+    if !verify::mark_differing(session, request) {
+        return;
     }
-    if !differences.is_empty() {
-        let hint = "The mirror keeps running. Review and run these statements, or accept differences with orochi.ignore_mirror_definitions(), and repeat the call.";
-        errors::not_ready(
-            format!("cannot cut over mirror \"{}\" because definitions differ", mirror.name),
-            script(differences),
-            hint,
-        )
-        .raise();
-    }
-    // Last, because a default can make a sequence span the nodes.
-    comparison.sequences().into_iter().for_each(|(theirs, ours)| contents::copy_sequence(source, theirs, ours));
-    notices
+    report_activity("rehearsing the cutover");
+    let rehearse = |session: &mut Session| {
+        let (reader, _watch) = watched_reader(session);
+        server::transaction(|| {
+            let mut review = subtransaction::releasing_locks(|| {
+                server::begin_writing();
+                session.tables.iter().for_each(membership::release);
+                Review::bring_over(session, &reader, Mode::Rehearsal)
+            });
+            review.check_tables(session, &reader);
+            let verdict = "the cutover would succeed once the source has no writers".to_owned();
+            request.complete(&[vec![verdict], review.into_notices(&session.mirror)].concat());
+        });
+    };
+    with_local_lock_timeout(session, |session| _ = request.attempt(|| rehearse(session)));
 }
 
 /// The notices of a verification about all that a cutover would have to change. Needs a transaction.
 pub fn preview(session: &Session) -> Vec<String> {
-    let Session { mirror, tables, endpoint, control, .. } = session;
-    let (comparison, reader) = (Comparison::complete(mirror, tables, control), Source::connect(endpoint));
+    let (reader, _watch) = watched_reader(session);
+    Review::preview(session, &reader)
+}
+
+/// A transaction on the source that ends if it blocks another.
+fn watched_reader(session: &Session) -> (Source, LockWatch) {
+    let reader = Source::connect(&session.endpoint);
     reader.run("BEGIN");
-    let _watch = LockWatch::start(endpoint, &reader, MAX_BLOCKING);
-    let contents = Contents::compare(mirror, tables, &reader, false);
-    let differences = [dropped_tables(session, false), comparison.differences(), contents.differences].concat();
-    let listed =
-        (!differences.is_empty()).then(|| format!("definitions differ until the cutover:\n{}", script(differences)));
-    listed.into_iter().chain(comparison.notices()).chain(contents.notices).collect()
-}
-
-fn script(mut entries: Vec<String>) -> String {
-    let omitted = entries.len().saturating_sub(MAX_LISTED_DIFFERENCES);
-    entries.truncate(MAX_LISTED_DIFFERENCES);
-    entries.insert(0, "SET orochi.protect_mirrors = off; SET check_function_bodies = off;".into());
-    join(entries.into_iter().chain((omitted > 0).then(|| format!("-- and {omitted} more"))), "\n")
-}
-
-/// Script entries for the copies of dropped tables. Only the user deletes rows, so `drops` applies to empty ones.
-fn dropped_tables(session: &Session, drops: bool) -> Vec<String> {
-    let mut entries = Vec::new();
-    for table in session.tables.iter().filter(|table| table.state == TableState::Dropped) {
-        let Some(name) = Target::find(table).map(relations::sql_name) else { continue };
-        let is_empty =
-            || Target::write(table, |target| local::holds(&format!("NOT EXISTS (SELECT FROM {})", target.sql), &[]));
-        if !(drops && is_empty() && subtransaction::attempt(|| spi::run(&format!("DROP TABLE {name}"))).is_ok()) {
-            let [mirror, source] = [&session.mirror.name, &table.source.sql()].map(quote_literal);
-            let statements =
-                format!("SELECT orochi.remove_mirror_tables({mirror}, ARRAY[{source}]);\nDROP TABLE {name} CASCADE");
-            entries.push(script_entry(
-                &format!("table {name} was dropped on the source: omit the DROP to keep its rows"),
-                &statements,
-            ));
-        }
-    }
-    entries
+    let watch = LockWatch::start(&session.endpoint, &reader, MAX_BLOCKING);
+    (reader, watch)
 }
 
 fn lock_tables(session: &Session, locker: &Source) {

@@ -10,16 +10,20 @@ use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server;
 use crate::pg::transaction::subtransaction;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The first version with the privilege MAINTAIN.
 const MAINTAIN_VERSION: u32 = 17;
+/// The first version in which schema `public` belongs to `pg_database_owner`, not to the bootstrap superuser.
+const DATABASE_OWNER_VERSION: u32 = 15;
 
 /// In the order of creation, unless dependencies require another.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Kind {
+    /// The local one, whatever its name. Its parts include the privileges of built-in objects.
+    Database,
     Schema,
     Extension,
     Type,
@@ -36,6 +40,8 @@ pub enum Kind {
     Constraint,
     UniqueIndex,
     Index,
+    /// The name of a partition's part of an index.
+    IndexName,
     ForeignKey,
     View,
     MaterializedView,
@@ -55,7 +61,7 @@ pub enum Kind {
 impl Kind {
     /// Whether it disappears with its object, and never blocks DDL.
     pub fn is_attribute(self) -> bool {
-        matches!(self, Self::Owner | Self::Privilege | Self::Comment | Self::Contents)
+        matches!(self, Self::Owner | Self::Privilege | Self::Comment | Self::Contents | Self::IndexName)
     }
 
     /// Whether a part that only the local object has would change what statements do.
@@ -93,12 +99,16 @@ pub struct Object {
     pub relation: Option<String>,
     /// The name of a constraint or an extension.
     pub name: Option<String>,
+    /// The name that an index or a sequence takes in its table's schema.
+    pub relname: Option<String>,
     pub schema: Option<String>,
     pub owner: Option<String>,
     /// The quoted roles that it names.
     pub roles: Vec<String>,
     /// The OID of a table's partition root, or of the table that owns a sequence.
     pub table: Option<u32>,
+    /// Its place among its parent's privileges or settings. A grantor's own privilege precedes those that it has granted.
+    pub position: u32,
     /// What is compared. Unless there is `create`, it also creates the object.
     pub definition: String,
     pub create: Option<String>,
@@ -137,11 +147,27 @@ fn query() -> String {
     format!("{OBJECTS}{}", include_str!("inventory.sql"))
 }
 
+/// The query's argument.
+fn argument(tables: Value, omitted: Value, source_version: u32) -> Value {
+    json!({
+        "tables": tables,
+        "omitted": omitted,
+        "database": local::value::<String>("current_database()", &[]),
+        "has_maintain": pg_sys::PG_MAJORVERSION_NUM.min(source_version) >= MAINTAIN_VERSION,
+        "has_database_owner": source_version >= DATABASE_OWNER_VERSION,
+    })
+}
+
 pub fn read_source(source: &Source, tables: &[Table]) -> Vec<Object> {
     let oids = |wanted| Vec::from_iter(tables.iter().filter(|it| it.is_mirrored() == wanted).map(|it| it.source_oid));
-    let has_maintain = pg_sys::PG_MAJORVERSION_NUM.min(source.major_version()) >= MAINTAIN_VERSION;
-    let argument = json!({"tables": oids(true), "omitted": oids(false), "has_maintain": has_maintain});
-    source.query_catalog(&query(), &[&argument.to_string()])
+    let argument = argument(json!(oids(true)), json!(oids(false)), source.major_version());
+    let mut objects: Vec<Object> = source.query_catalog(&query(), &[&argument.to_string()]);
+    // What a role has got on the database only in order to run the mirror is no reason to create it here.
+    if let Some(login) = local::missing_roles(vec![source.value("quote_ident(current_user)", &[])]).pop() {
+        let database = objects.iter().find(|it| it.kind == Kind::Database).and_then(|it| it.id.clone());
+        objects.retain(|it| it.parent != database || it.kind == Kind::Owner || !it.roles.contains(&login));
+    }
+    objects
 }
 
 impl Inventory {
@@ -151,7 +177,8 @@ impl Inventory {
         Self::new(subtransaction::releasing_locks(|| {
             server::begin_writing();
             let sequences = BTreeMap::from_iter(sequences::ddl::shared().into_iter().map(declared));
-            let argument = json!({"tables": targets, "omitted": [], "sequences": sequences, "has_maintain": source_version >= MAINTAIN_VERSION});
+            let mut argument = argument(json!(targets), json!([]), source_version);
+            argument["sequences"] = json!(sequences);
             local::query(&query(), &[pgrx::JsonB(argument).into()])
         }))
     }

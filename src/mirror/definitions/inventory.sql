@@ -1,10 +1,13 @@
 -- Continues the WITH list of cluster/ddl/recreate/objects.sql, and returns each Object of a database. It runs on both sides.
 -- $1 has the mirrored `tables`, the `omitted` ones, whose parts are not read, and on the local side the declared increment and start of `sequences` that span nodes.
+-- It also has the local name of the `database`, and what both versions know: `has_maintain` and `has_database_owner`.
 , members AS MATERIALIZED (SELECT classid, objid, refobjid AS extension FROM pg_depend WHERE deptype = 'e'),
+database AS (SELECT *, tableoid AS class, format('DATABASE %I', $1::jsonb ->> 'database') AS target FROM pg_database WHERE datname = current_database()),
 relations AS MATERIALIZED (
     SELECT c.*, c.oid::regclass::text AS name, root, root NOT IN (SELECT jsonb_array_elements_text($1::jsonb -> 'omitted')::oid) AS is_read,
         CASE c.relkind WHEN 'v' THEN 'VIEW' WHEN 'm' THEN 'MATERIALIZED VIEW' WHEN 'f' THEN 'FOREIGN TABLE' WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END AS kind,
-        CASE c.relkind WHEN 'r' THEN 'ONLY ' ELSE '' END || c.oid::regclass AS alone
+        -- The statements must also suit a hypertable, which ONLY does not.
+        CASE WHEN c.relkind = 'r' AND c.oid IN (SELECT inhparent FROM pg_inherits) THEN 'ONLY ' ELSE '' END || c.oid::regclass AS alone
     FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace, coalesce(pg_partition_root(c.oid)::oid, c.oid) root
     WHERE c.relkind IN ('r', 'p', 'v', 'm', 'f', 'S') AND c.oid >= 16384 AND n.nspname !~ '^(pg_|(orochi_internal|information_schema)$)'
         AND ((c.tableoid, c.oid) NOT IN (SELECT classid, objid FROM members) OR root IN (SELECT jsonb_array_elements_text($1 -> 'tables')::oid))
@@ -13,14 +16,17 @@ relations AS MATERIALIZED (
             OR provider = 'orochi_cluster' AND objoid IN (SELECT partrelid FROM pg_partitioned_table WHERE partstrat = 'h')))),
 tables AS (SELECT * FROM relations WHERE is_read AND relkind <> 'S'),
 columns AS MATERIALIZED (
-    SELECT a.attrelid, a.attnum, a.attname, a.attnotnull, a.attgenerated, a.attidentity, a.attacl, a.attstattarget, t.relkind, t.relispartition, t.relowner, t.name AS relation, d.oid AS attrdef, expression,
+    SELECT a.attrelid, a.attnum, a.attname, a.attnotnull, a.attgenerated, a.attidentity, a.attacl, a.attstattarget, a.attoptions, t.relkind, t.relispartition, t.relowner, t.name AS relation, d.oid AS attrdef, expression,
         format('%s.%I', t.name, a.attname) AS name, format('ALTER TABLE %s ALTER %I ', t.alone, a.attname) AS prefix,
         format_type(a.atttypid, a.atttypmod) AS type, concat(' COLLATE ' || nullif(a.attcollation, y.typcollation)::regcollation) AS collate_clause,
         CASE WHEN a.attgenerated <> '' THEN format(' GENERATED ALWAYS AS (%s) %s', expression, CASE a.attgenerated WHEN 's' THEN 'STORED' ELSE 'VIRTUAL' END) ELSE '' END AS generation
     FROM tables t JOIN pg_attribute a ON a.attrelid = t.oid AND a.attnum > 0 JOIN pg_type y ON y.oid = a.atttypid
     LEFT JOIN pg_attrdef d ON (d.adrelid, d.adnum) = (a.attrelid, a.attnum), pg_get_expr(d.adbin, t.oid) expression),
+-- The columns of partitions, with what they would inherit.
+inherited AS (SELECT c.*, p.attnotnull AS parent_not_null, p.expression AS parent_expression
+    FROM columns c JOIN pg_inherits ON inhrelid = c.attrelid JOIN columns p ON (p.attrelid, p.attname) = (inhparent, c.attname) WHERE c.relispartition),
 sequences AS MATERIALIZED (
-    SELECT r.oid, r.name, r.relowner, seqtypid::regtype AS type, d.deptype, d.refobjid AS attrelid, d.refobjsubid AS attnum,
+    SELECT r.oid, r.name, r.relname, r.relowner, seqtypid::regtype AS type, d.deptype, d.refobjid AS attrelid, d.refobjsubid AS attnum,
         format('INCREMENT %s MINVALUE %s MAXVALUE %s START %s CACHE %s %sCYCLE', coalesce($1 -> 'sequences' -> r.oid::text ->> 0, seqincrement::text), seqmin, seqmax,
             coalesce($1 -> 'sequences' -> r.oid::text ->> 1, seqstart::text), seqcache, CASE WHEN NOT seqcycle THEN 'NO ' END) AS options
     FROM relations r JOIN pg_sequence ON seqrelid = r.oid
@@ -37,6 +43,7 @@ wholes (kind, class, oid, key, target, owner, definition, more) AS MATERIALIZED 
         FROM objects WHERE step < 4 AND (class, number::oid) NOT IN (SELECT classid, objid FROM pg_depend WHERE deptype IN ('e', 'i'))
     UNION ALL SELECT 'other', tableoid, oid, 'type ' || oid::regtype, 'TYPE ' || oid::regtype, typowner, format('CREATE TYPE %s (INPUT = %s, OUTPUT = %s)', oid::regtype, typinput, typoutput), '{"is_manual": true}'
         FROM pg_type WHERE oid >= 16384 AND typtype = 'b' AND typinput <> 'array_in'::regproc AND (tableoid, oid) NOT IN (SELECT classid, objid FROM members)
+    UNION ALL SELECT 'database', class, oid, 'the database', target, datdba, '', '{"is_manual": true}' FROM database
     UNION ALL SELECT 'extension', tableoid, oid, format('extension %I', extname), NULL, NULL, format('CREATE EXTENSION %I SCHEMA %s', extname, extnamespace::regnamespace),
             jsonb_build_object('name', extname, 'alter', format('ALTER EXTENSION %I SET SCHEMA %s', extname, extnamespace::regnamespace))
         FROM pg_extension WHERE extname NOT IN ('plpgsql', 'orochi')
@@ -67,30 +74,41 @@ wholes (kind, class, oid, key, target, owner, definition, more) AS MATERIALIZED 
 parts (kind, class, oid, relation, key, target, definition, removal, more) AS MATERIALIZED (
     SELECT CASE contype WHEN 'p' THEN 'primary_key' WHEN 'f' THEN 'foreign_key' ELSE 'constraint' END, k.tableoid, k.oid, t.oid,
             CASE contype WHEN 'p' THEN 'primary key of ' ELSE format('constraint %I on ', conname) END || t.name, format('CONSTRAINT %I ON %s', conname, t.name), definition,
-            format('ALTER TABLE IF EXISTS %s DROP CONSTRAINT IF EXISTS %I', t.name, conname), jsonb_build_object('create', format('ALTER TABLE %s ADD CONSTRAINT %I %s', t.name, conname, definition), 'name', conname)
+            format('ALTER TABLE IF EXISTS %s DROP CONSTRAINT IF EXISTS %I', t.name, conname), jsonb_build_object('create', format('ALTER TABLE %s ADD CONSTRAINT %I %s', t.name, conname, definition), 'name', conname,
+                'relname', CASE WHEN contype IN ('p', 'u', 'x') THEN conname END)
         FROM tables t JOIN pg_constraint k ON conrelid = t.oid, pg_get_constraintdef(k.oid) definition WHERE contype IN ('p', 'f', 'u', 'c', 'x') AND conparentid = 0 AND coninhcount = 0
-    UNION ALL SELECT 'not_null', NULL, NULL, attrelid, 'NOT NULL of ' || name, NULL,
+    UNION ALL SELECT 'not_null', k.tableoid, k.oid, attrelid, 'NOT NULL of ' || name, 'CONSTRAINT ' || quote_ident(conname) || ' ON ' || relation,
             CASE WHEN NOT k.convalidated THEN format('ALTER TABLE %s ADD %s', relation, pg_get_constraintdef(k.oid)) ELSE prefix || 'SET NOT NULL' END, prefix || 'DROP NOT NULL',
             jsonb_build_object('column', attname, 'name', CASE coninhcount WHEN 0 THEN conname END)
-        FROM columns LEFT JOIN pg_constraint k ON (conrelid, conkey[1], contype) = (attrelid, attnum, 'n') WHERE attnotnull AND NOT relispartition
+        FROM columns LEFT JOIN pg_constraint k ON (conrelid, conkey[1], contype) = (attrelid, attnum, 'n')
+        WHERE attnotnull AND (NOT relispartition OR (attrelid, attnum) IN (SELECT attrelid, attnum FROM inherited WHERE NOT parent_not_null))
     UNION ALL SELECT 'default', 'pg_attrdef'::regclass, attrdef, attrelid, 'default of ' || name, NULL, prefix || 'SET DEFAULT ' || expression, prefix || 'DROP DEFAULT', NULL
         FROM columns WHERE expression IS NOT NULL AND attgenerated = '' AND NOT relispartition
+    UNION ALL SELECT 'default', 'pg_attrdef'::regclass, attrdef, attrelid, 'default of ' || name, NULL, prefix || coalesce('SET DEFAULT ' || expression, 'DROP DEFAULT'),
+            prefix || coalesce('SET DEFAULT ' || parent_expression, 'DROP DEFAULT'), jsonb_build_object('column', attname)
+        FROM inherited WHERE expression IS DISTINCT FROM parent_expression AND attgenerated = ''
     UNION ALL SELECT 'identity', 'pg_class'::regclass, s.oid, attrelid, 'identity of ' || c.name, 'SEQUENCE ' || s.name,
             format('%sADD GENERATED %s AS IDENTITY (SEQUENCE NAME %s %s)', prefix, CASE attidentity WHEN 'a' THEN 'ALWAYS' ELSE 'BY DEFAULT' END, s.name, options),
-            prefix || 'DROP IDENTITY IF EXISTS', jsonb_build_object('relation', s.name)
+            prefix || 'DROP IDENTITY IF EXISTS', jsonb_build_object('relation', s.name, 'relname', s.relname)
         FROM sequences s JOIN columns c USING (attrelid, attnum) WHERE deptype = 'i'
     UNION ALL SELECT 'setting', NULL, NULL, attrelid, 'column that owns sequence ' || s.name, NULL, format('ALTER SEQUENCE %s OWNED BY %s', s.name, c.name),
             format('ALTER SEQUENCE IF EXISTS %s OWNED BY NONE', s.name), jsonb_build_object('column', attname, 'needs', ARRAY[ARRAY[concat('pg_class'::regclass::oid, ' ', s.oid), '']])
         FROM sequences s JOIN columns c USING (attrelid, attnum) WHERE deptype = 'a'
     UNION ALL SELECT 'setting', NULL, NULL, attrelid, 'statistics target of ' || name, NULL, prefix || 'SET STATISTICS ' || attstattarget, prefix || 'SET STATISTICS -1', jsonb_build_object('column', attname)
         FROM columns WHERE attstattarget >= 0
+    UNION ALL SELECT 'setting', NULL, NULL, attrelid, option_name || ' of ' || name, NULL, format('%sSET (%I = %L)', prefix, option_name, option_value), format('%sRESET (%I)', prefix, option_name),
+            jsonb_build_object('column', attname)
+        FROM columns, pg_options_to_table(attoptions)
+    UNION ALL SELECT 'index_name', NULL, NULL, t.oid, format('name of index %s on %s', pg_partition_root(x.oid), t.name), NULL, x.relname, NULL, jsonb_build_object('relname', x.relname)
+        FROM tables t JOIN pg_index ON indrelid = t.oid JOIN pg_class x ON x.oid = indexrelid WHERE x.relispartition
     UNION ALL SELECT CASE WHEN indisunique THEN 'unique_index' ELSE 'index' END, x.tableoid, x.oid, t.oid, format('index %I on %s', x.relname, t.name), 'INDEX ' || x.oid::regclass,
             concat(replace(pg_get_indexdef(x.oid), format('%I ON ONLY ', x.relname), format('%I ON ', x.relname)), CASE WHEN NOT indisvalid THEN ' /* invalid */' END),
-            'DROP INDEX IF EXISTS ' || x.oid::regclass, jsonb_build_object('relation', x.oid::regclass)
+            'DROP INDEX IF EXISTS ' || x.oid::regclass, jsonb_build_object('relation', x.oid::regclass, 'relname', x.relname)
         FROM tables t JOIN pg_index ON indrelid = t.oid JOIN pg_class x ON x.oid = indexrelid
         WHERE NOT x.relispartition AND (indisvalid OR $1 ? 'sequences') AND x.oid NOT IN (SELECT conindid FROM pg_constraint WHERE contype IN ('p', 'u', 'x'))
-    UNION ALL SELECT 'index', s.tableoid, s.oid, t.oid, 'statistics ' || n, 'STATISTICS ' || n, format('%s; ALTER STATISTICS %s OWNER TO %s', pg_get_statisticsobjdef(s.oid), n, stxowner::regrole),
-            'DROP STATISTICS IF EXISTS ' || n, jsonb_build_object('relation', n)
+    UNION ALL SELECT 'index', s.tableoid, s.oid, t.oid, 'statistics ' || n, 'STATISTICS ' || n,
+            format('%s; ALTER STATISTICS %s OWNER TO %s%s', pg_get_statisticsobjdef(s.oid), n, stxowner::regrole, '; ALTER STATISTICS ' || n || ' SET STATISTICS ' || nullif(stxstattarget, -1)),
+            'DROP STATISTICS IF EXISTS ' || n, jsonb_build_object('relation', n, 'roles', ARRAY[stxowner::regrole])
         FROM tables t JOIN pg_statistic_ext s ON stxrelid = t.oid, format('%s.%I', stxnamespace::regnamespace, stxname) n
     UNION ALL SELECT 'trigger', g.tableoid, g.oid, t.oid, format('trigger %I on %s', tgname, t.name), format('TRIGGER %I ON %s', tgname, t.name),
             concat(pg_get_triggerdef(g.oid), (SELECT format('; ALTER TABLE %s %s TRIGGER %I', t.name, action, tgname) FROM modes WHERE code = tgenabled)), NULL, NULL
@@ -114,30 +132,72 @@ parts (kind, class, oid, relation, key, target, definition, removal, more) AS MA
     UNION ALL SELECT 'contents', NULL, NULL, oid, 'rows of ' || name, NULL, 'REFRESH MATERIALIZED VIEW ' || name, format('REFRESH MATERIALIZED VIEW %s WITH NO DATA', name), NULL
         FROM tables WHERE relkind = 'm' AND relispopulated),
 named AS MATERIALIZED (SELECT class, oid, key, target FROM wholes WHERE target IS NOT NULL UNION ALL SELECT class, oid, key, target FROM parts WHERE target IS NOT NULL),
-acls (class, oid, attname, subject, prefix, target, creator, acl, standard) AS (
-    SELECT class, oid, NULL::name, key, '', regexp_replace(target, '^(VIEW|MATERIALIZED VIEW|FOREIGN TABLE)', 'TABLE'), 0::oid, acl, acldefault(code::"char", owner) FROM named JOIN (
-        SELECT tableoid, oid, relowner, relacl, CASE relkind WHEN 'S' THEN 's' ELSE 'r' END FROM pg_class UNION ALL SELECT tableoid, oid, proowner, proacl, 'f' FROM pg_proc
-        UNION ALL SELECT tableoid, oid, typowner, typacl, 'T' FROM pg_type UNION ALL SELECT tableoid, oid, nspowner, nspacl, 'n' FROM pg_namespace
-    ) a (class, oid, owner, acl, code) USING (class, oid) WHERE acl IS NOT NULL
-    UNION ALL SELECT 'pg_class'::regclass, attrelid, attname, 'column ' || name, '', 'TABLE ' || relation, 0, attacl, NULL FROM columns WHERE attacl IS NOT NULL
+granted (class, oid, attnum, owner, acl, code, keyword) AS MATERIALIZED (SELECT * FROM (
+    SELECT tableoid, oid, 0, relowner, relacl, CASE relkind WHEN 'S' THEN 's' ELSE 'r' END, CASE relkind WHEN 'S' THEN 'SEQUENCE' ELSE 'TABLE' END FROM pg_class
+    UNION ALL SELECT c.tableoid, c.oid, attnum, relowner, attacl, 'c', 'TABLE' FROM pg_attribute JOIN pg_class c ON c.oid = attrelid WHERE NOT attisdropped
+    UNION ALL SELECT tableoid, oid, 0, proowner, proacl, 'f', 'ROUTINE' FROM pg_proc
+    UNION ALL SELECT tableoid, oid, 0, typowner, typacl, 'T', 'TYPE' FROM pg_type
+    UNION ALL SELECT tableoid, oid, 0, nspowner, coalesce(nspacl, acldefault('n', nspowner)), 'n', 'SCHEMA' FROM pg_namespace
+    UNION ALL SELECT tableoid, oid, 0, lanowner, lanacl, 'l', 'LANGUAGE' FROM pg_language
+    UNION ALL SELECT tableoid, oid, 0, fdwowner, fdwacl, 'F', 'FOREIGN DATA WRAPPER' FROM pg_foreign_data_wrapper
+    UNION ALL SELECT tableoid, oid, 0, srvowner, srvacl, 'S', 'FOREIGN SERVER' FROM pg_foreign_server
+    UNION ALL SELECT class, oid, 0, datdba, datacl, 'd', 'DATABASE' FROM database) a (class, oid, attnum, owner, acl) WHERE acl IS NOT NULL),
+acls (class, oid, attname, subject, prefix, target, owner, creator, acl, standard) AS (
+    SELECT class, oid, NULL::name, key, '', regexp_replace(target, '^(VIEW|MATERIALIZED VIEW|FOREIGN TABLE|SERVER)', keyword), owner, 0::oid, acl,
+            acldefault(code::"char", owner) || CASE key WHEN 'schema public' THEN ARRAY[makeaclitem(0, owner, 'USAGE', false)] END
+        FROM named JOIN granted USING (class, oid) WHERE attnum = 0
+    UNION ALL SELECT 'pg_class'::regclass, attrelid, attname, 'column ' || name, '', 'TABLE ' || relation, relowner, 0, attacl, NULL FROM columns WHERE attacl IS NOT NULL
+    -- Those of built-in objects belong to the database, and those of an extension's members to the extension.
+    UNION ALL SELECT coalesce(e.tableoid, d.class), coalesce(e.oid, d.oid), attname, concat_ws(' ', 'column ' || quote_ident(attname) || ' of', i.type, i.identity), '', keyword || ' ' || i.identity,
+            g.owner, 0, acl, coalesce(initprivs, nullif(acldefault(code::"char", g.owner), '{}'))
+        FROM granted g CROSS JOIN database d LEFT JOIN pg_init_privs p ON (p.classoid, p.objoid, p.objsubid) = (g.class, g.oid, g.attnum)
+        LEFT JOIN members m ON (m.classid, m.objid) = (g.class, g.oid) LEFT JOIN pg_extension e ON e.oid = m.extension AND extname <> 'plpgsql'
+        LEFT JOIN pg_attribute a ON (a.attrelid, a.attnum) = (g.oid, nullif(g.attnum, 0)), pg_identify_object(g.class, g.oid, 0) i
+        WHERE (g.oid < 16384 OR m.extension IS NOT NULL) AND acl IS DISTINCT FROM initprivs AND extname IS DISTINCT FROM 'orochi'
+            AND coalesce(i.schema, i.identity) <> 'information_schema' AND NOT EXISTS (SELECT FROM named n WHERE (n.class, n.oid) = (g.class, g.oid))
     UNION ALL SELECT 'pg_namespace'::regclass, nullif(defaclnamespace, 0), NULL, concat('new ', lower(target), ' of ', defaclrole::regrole, ' in schema ' || nullif(defaclnamespace, 0)::regnamespace),
-            concat('ALTER DEFAULT PRIVILEGES FOR ROLE ', defaclrole::regrole, ' IN SCHEMA ' || nullif(defaclnamespace, 0)::regnamespace, ' '), target, defaclrole, defaclacl,
+            concat('ALTER DEFAULT PRIVILEGES FOR ROLE ', defaclrole::regrole, ' IN SCHEMA ' || nullif(defaclnamespace, 0)::regnamespace, ' '), target, defaclrole, defaclrole, defaclacl,
             CASE defaclnamespace WHEN 0 THEN acldefault(replace(defaclobjtype::text, 'S', 's')::"char", defaclrole) END
         FROM pg_default_acl JOIN (VALUES ('r'::"char", 'TABLES'), ('S', 'SEQUENCES'), ('f', 'FUNCTIONS'), ('T', 'TYPES'), ('n', 'SCHEMAS'), ('L', 'LARGE OBJECTS')) k (code, target) ON code = defaclobjtype),
--- What belongs to any object. Privileges are the differences from the built-in defaults.
+comments (class, oid, attname, key, subject, description) AS (
+    SELECT class, oid, attname, coalesce('column ' || c.name, key), coalesce('COLUMN ' || c.name, target), description
+        FROM named JOIN pg_description ON (classoid, objoid) = (class, oid) LEFT JOIN columns c ON (attrelid, attnum) = (oid, objsubid) WHERE objsubid = 0 OR attname IS NOT NULL
+    UNION ALL SELECT class, oid, NULL, 'the database', target, shobj_description(oid, 'pg_database') FROM database
+    UNION ALL SELECT class, oid, NULL, key, format('EXTENSION %I', more ->> 'name'), description FROM wholes JOIN pg_description ON (classoid, objoid) = (class, oid) WHERE kind = 'extension'
+    UNION ALL SELECT t.tableoid, t.oid, NULL, 'column ' || name, 'COLUMN ' || name, description
+        FROM pg_description JOIN pg_class c ON (c.tableoid, c.oid) = (classoid, objoid) AND relkind = 'c' JOIN pg_type t ON t.oid = reltype
+        JOIN pg_attribute ON (attrelid, attnum) = (objoid, objsubid), format('%s.%I', t.oid::regtype, attname) name
+    UNION ALL SELECT k.tableoid, k.oid, NULL, format('constraint %I on type %s', conname, contypid::regtype), format('CONSTRAINT %I ON DOMAIN %s', conname, contypid::regtype), description
+        FROM pg_description JOIN pg_constraint k ON (k.tableoid, k.oid) = (classoid, objoid) WHERE contypid <> 0
+    UNION ALL SELECT k.tableoid, k.oid, NULL, format('index %I on %s', conname, conrelid::regclass), 'INDEX ' || conindid::regclass, description
+        FROM pg_description JOIN pg_constraint k ON ('pg_class'::regclass, conindid) = (classoid, objoid) WHERE contype IN ('p', 'u', 'x')),
+-- What belongs to any object. Privileges are the differences from the initial ones.
 attributes (kind, class, oid, attname, key, definition, removal, more) AS (
     SELECT 'owner', class, oid, NULL::name, 'owner of ' || key, format('ALTER %s OWNER TO %s', target, owner::regrole), NULL, jsonb_build_object('roles', ARRAY[owner::regrole])
-        FROM wholes WHERE owner IS NOT NULL AND (key <> 'schema public' OR owner >= 16384)
-    UNION ALL SELECT 'comment', class, oid, attname, 'comment on ' || coalesce('column ' || c.name, key), format('COMMENT ON %s IS %L', subject, description), format('COMMENT ON %s IS NULL', subject), NULL
-        FROM named JOIN pg_description ON (classoid, objoid) = (class, oid) LEFT JOIN columns c ON (attrelid, attnum) = (oid, objsubid), coalesce('COLUMN ' || c.name, target) subject
-        WHERE objsubid = 0 OR attname IS NOT NULL
-    UNION ALL SELECT 'privilege', class, oid, attname, format('%sprivilege %s of %s on %s', CASE WHEN NOT is_held THEN 'revoked ' END, privilege_type, role, subject),
-            CASE WHEN is_held THEN granting ELSE revoking END, CASE WHEN is_held THEN revoking ELSE granting END, jsonb_build_object('roles', array_remove(ARRAY[grantee, creator], 0::oid)::regrole[])
-        FROM acls, LATERAL (SELECT grantee, privilege_type, bool_or(is_grantable) AS is_grantable, bool_or(is_held) AS is_held
-                FROM (SELECT *, true AS is_held FROM aclexplode(nullif(acl, '{}')) UNION ALL SELECT *, false FROM aclexplode(standard)) e
-                WHERE privilege_type <> 'MAINTAIN' OR ($1 -> 'has_maintain')::bool GROUP BY 1, 2 HAVING bool_or(is_held) = bool_and(is_held)) e,
+        FROM wholes WHERE owner IS NOT NULL AND (key <> 'schema public' OR owner >= 16384 OR ($1 -> 'has_database_owner')::bool)
+    UNION ALL SELECT 'comment', class, oid, attname, 'comment on ' || key, format('COMMENT ON %s IS %L', subject, description), format('COMMENT ON %s IS NULL', subject), NULL
+        FROM comments WHERE description IS NOT NULL
+    UNION ALL SELECT 'privilege', class, oid, attname, concat(CASE WHEN NOT is_held THEN 'revoked ' END, 'privilege ', privilege_type, ' of ', role, ' on ', subject, ' granted by ' || grantor::regrole),
+            format(as_grantor, CASE WHEN is_held THEN granting ELSE revoking END), format(as_grantor, CASE WHEN is_held THEN revoking ELSE granting END),
+            jsonb_build_object('roles', array_remove(ARRAY[grantee, creator, coalesce(grantor, 0)], 0::oid)::regrole[], 'position', position)
+        FROM acls, LATERAL (SELECT nullif(grantor, owner) AS grantor, grantee, privilege_type, bool_or(is_grantable) AS is_grantable, bool_or(is_held) AS is_held, min(ordinality) AS position
+                FROM (SELECT *, true AS is_held FROM aclexplode(nullif(acl, '{}')) WITH ORDINALITY
+                    UNION ALL SELECT owner, grantee, privilege_type, is_grantable, 0, false FROM aclexplode(nullif(standard, '{}'))) e
+                WHERE privilege_type <> 'MAINTAIN' OR ($1 -> 'has_maintain')::bool GROUP BY 1, 2, 3 HAVING bool_or(is_held) = bool_and(is_held)) e,
             coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC') role, concat(privilege_type, ' (' || quote_ident(attname) || ')', ' ON ', target) privilege,
+            coalesce('SET ROLE ' || replace(grantor::regrole::text, '%', '%%') || '; %s; RESET ROLE', '%s') as_grantor,
             concat(prefix, 'GRANT ', privilege, ' TO ', role, CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END) granting, concat(prefix, 'REVOKE ', privilege, ' FROM ', role, ' CASCADE') revoking
+    -- A read-only database and a connection limit of 0 keep writers away from the source, and must not do so here.
+    UNION ALL SELECT 'setting', class, oid, NULL, concat('setting ', name, ' of ', 'role ' || role || ' in ', 'the database'), format('%s SET %I TO %s', command, name, literal), format('%s RESET %I', command, name),
+            jsonb_build_object('roles', array_remove(ARRAY[role], NULL), 'is_manual', name ~ '_libraries$', 'position', array_position(setconfig, item))
+        FROM database JOIN pg_db_role_setting ON setdatabase = oid, unnest(setconfig) item, lower(split_part(item, '=', 1)) name, substr(item, strpos(item, '=') + 1) value,
+            CAST(nullif(setrole, 0) AS regrole) role, concat('ALTER ', 'ROLE ' || role || ' IN ', target) command,
+            coalesce((SELECT string_agg(quote_literal(coalesce(replace(element[1], '""', '"'), element[2])), ', ') FROM regexp_matches(value, '"((?:[^"]|"")*)"|([^",\s]+)', 'g') element
+                WHERE name ~ '^(search_path|temp_tablespaces|\w+_libraries)$'), quote_literal(value)) literal
+        WHERE name <> 'default_transaction_read_only' OR role IS NOT NULL
+    UNION ALL SELECT 'setting', class, oid, NULL, lower(name) || ' of the database', format('ALTER %s %s %s', target, name, value), format('ALTER %s %s %s', target, name, reverse), NULL
+        FROM database, LATERAL (VALUES ('CONNECTION LIMIT', CASE WHEN datconnlimit > 0 THEN datconnlimit::text END, '-1'), ('IS_TEMPLATE', nullif(datistemplate, false)::text, 'false')) o (name, value, reverse)
+        WHERE value IS NOT NULL
     UNION ALL SELECT d.kind, class, t.oid, NULL, d.name || key, format('ALTER DOMAIN %s %s', t.oid::regtype, action), format('ALTER DOMAIN %s %s', t.oid::regtype, reverse), jsonb_build_object('id', id)
         FROM wholes w JOIN pg_type t ON (t.tableoid, t.oid) = (class, w.oid) AND typtype = 'd', LATERAL (
             SELECT 'constraint', 'NOT NULL of ', 'SET NOT NULL', 'DROP NOT NULL', NULL WHERE typnotnull

@@ -2,9 +2,10 @@
 //!
 //! The same query takes an [`inventory`] of both sides, and [`scope`] selects the source's objects. An object is *shared* once both sides were
 //! seen with the same definition. A running mirror changes only shared objects; the cutover also creates the others. [`repair`] runs the
-//! statements, for which [`rebuild`] replaces types and columns, and [`report`] describes what remains.
+//! statements, for which [`rebuild`] replaces types and columns and [`names`] frees names, and [`report`] describes what remains.
 
 mod inventory;
+mod names;
 mod rebuild;
 mod repair;
 mod report;
@@ -12,6 +13,7 @@ mod scope;
 mod text;
 
 use super::catalog::{self, Mirror, Table};
+use super::environment::Environments;
 use super::local;
 use super::schema::tables::KEY_INDEX_PREFIX;
 use super::source::Source;
@@ -19,6 +21,7 @@ use crate::pg::server;
 use crate::pg::transaction::subtransaction;
 use inventory::{Inventory, Kind, Object, closure};
 use pgrx::PgSqlErrorCode;
+use repair::Obstacle;
 use scope::Scope;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::CStr;
@@ -42,6 +45,7 @@ pub struct Comparison<'a> {
     mirror: &'a Mirror,
     tables: &'a [Table],
     source_version: u32,
+    environments: Environments,
     theirs: Inventory,
     ours: Inventory,
     /// The source's names of relations that have another one here.
@@ -60,7 +64,7 @@ pub struct Comparison<'a> {
     /// The user's additions to objects that were dropped in order to be created again.
     displaced: Vec<Object>,
     /// The last error for each key.
-    failures: BTreeMap<String, String>,
+    failures: BTreeMap<String, Obstacle>,
     /// A repair has met a lock.
     pub is_blocked: bool,
 }
@@ -85,6 +89,7 @@ impl<'a> Comparison<'a> {
             mirror,
             tables,
             source_version,
+            environments: Environments::read(source),
             theirs,
             ours,
             original_names,
@@ -179,9 +184,15 @@ impl<'a> Comparison<'a> {
     fn may_change(&self, object: &Object) -> bool {
         let is_followed = !matches!(
             object.kind,
-            Kind::Table | Kind::PrimaryKey | Kind::NotNull | Kind::WriteSetting | Kind::Extension | Kind::Schema
+            Kind::Table | Kind::PrimaryKey | Kind::NotNull | Kind::IndexName | Kind::WriteSetting | Kind::Schema
         );
-        (self.is_complete || is_followed) && !self.ignored.contains(&object.key)
+        // The local database has other users until the cutover.
+        let is_global = || {
+            [&self.theirs, &self.ours]
+                .iter()
+                .any(|side| matches!(side.whole(object).kind, Kind::Database | Kind::Extension))
+        };
+        (self.is_complete || is_followed && !is_global()) && !self.ignored.contains(&object.key)
     }
 
     /// Whether a local object has come from the source, so that it can be dropped.
@@ -201,7 +212,7 @@ impl<'a> Comparison<'a> {
             is_ours
                 && !self.theirs.has(&object.key)
                 && self.may_change(object)
-                && !matches!(object.kind, Kind::Table | Kind::Owner | Kind::Extension)
+                && !matches!(object.kind, Kind::Table | Kind::Owner | Kind::Extension | Kind::IndexName)
         })
     }
 
@@ -217,7 +228,7 @@ impl<'a> Comparison<'a> {
                 && whole.key != object.key;
             !stays
                 && (self.is_managed(object)
-                    || self.is_complete && is_scaffolding && !whole.is_partitioned
+                    || self.is_complete && is_scaffolding && self.has_source_layout(whole)
                     || object.kind == Kind::Privilege
                         && self.applied.contains(&whole.key)
                         && !self.initial.contains(&object.key))
@@ -225,11 +236,19 @@ impl<'a> Comparison<'a> {
         self.local_only().filter(is_obsolete).collect()
     }
 
+    /// Whether a local table has no partitions, or those of its source.
+    fn has_source_layout(&self, table: &Object) -> bool {
+        let is_its_partition = |it: &&Object| it.is_partition && it.table == table.table;
+        !table.is_partitioned || self.ours.all().filter(is_its_partition).any(|it| self.theirs.has(&it.key))
+    }
+
     fn differs(&self, theirs: &Object) -> bool {
-        self.ours.get(&theirs.key).is_none_or(|ours| match self.applied.contains(&theirs.key) {
-            true => ours.name.as_ref().zip(theirs.name.as_ref()).is_some_and(|(one, other)| one != other),
-            false => !ours.equals(theirs) && !self.is_distribution_key(theirs),
-        })
+        // A partition's part of an index comes with that index.
+        let Some(ours) = self.ours.get(&theirs.key) else { return theirs.kind != Kind::IndexName };
+        if !self.applied.contains(&theirs.key) || theirs.kind == Kind::IndexName {
+            return !ours.equals(theirs) && !self.is_distribution_key(theirs);
+        }
+        ours.name.as_ref().zip(theirs.name.as_ref()).is_some_and(|(one, other)| one != other)
     }
 
     /// The source's objects that have to be created or replaced here, each after those that it needs.
@@ -262,7 +281,7 @@ impl<'a> Comparison<'a> {
                     }
         };
         let mut due = Vec::from_iter(differing.iter().copied().filter(is_due));
-        due.sort_by_key(|it| it.kind);
+        due.sort_by_key(|it| (it.kind, it.position));
         let is_needed = |it: &&Object| match self.ours.has(&it.key) {
             true => keys.contains(&it.key) && is_due(it),
             false => keys.contains(&it.key) || it.kind == Kind::Schema && self.is_wanted(it),

@@ -3,7 +3,9 @@
 use super::inventory::{Kind, Object};
 use super::{ABSENT, Comparison, FOLLOW_LOCK_TIMEOUT, rebuild};
 use crate::mirror::catalog::Table;
+use crate::mirror::environment::Work;
 use crate::mirror::local::{self, quote};
+use crate::mirror::schema::types::is_trusted_extension;
 use crate::mirror::{errors, suspension};
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
@@ -21,6 +23,14 @@ const MAX_ROUNDS: usize = 12;
 pub(super) struct Repair {
     pub affected: Vec<Object>,
     pub statements: Vec<String>,
+}
+
+/// Why a repair has failed.
+pub(super) struct Obstacle {
+    pub sqlstate: String,
+    pub cause: String,
+    /// The mirror may not do it, but a user may.
+    pub needs_user: bool,
 }
 
 impl Comparison<'_> {
@@ -63,11 +73,12 @@ impl Comparison<'_> {
         replacement.statements.extend(self.creation(theirs));
         match (theirs.kind, &theirs.alter, ours.name.as_ref().zip(theirs.name.as_ref())) {
             (_, Some(alter), _) => vec![plain(vec![alter.clone()])],
+            (Kind::IndexName, ..) => vec![plain(Vec::from_iter(self.renaming(ours, &theirs.definition)))],
+            (Kind::Setting | Kind::Default, ..) => vec![plain(self.creation(theirs))],
             (_, _, Some((old, new)))
                 if old != new && (ours.definition == theirs.definition || theirs.kind == Kind::NotNull) =>
             {
-                let table = self.ours.whole(ours).relation.as_deref().unwrap_or_default();
-                vec![plain(vec![format!("ALTER TABLE {table} RENAME CONSTRAINT {} TO {}", quote(old), quote(new))])]
+                vec![plain(Vec::from_iter(self.renaming(ours, new)))]
             }
             (Kind::Table, ..) if !theirs.is_manual => vec![rebuild::columns(self, ours, theirs)],
             (Kind::Type, ..) => vec![rebuild::types(self, ours)],
@@ -80,9 +91,8 @@ impl Comparison<'_> {
     fn authorize(&self, object: &Object) -> Option<Oid> {
         let refuse = |what: String| -> ! { OrochiError::Forbidden { what }.raise() };
         let whole = self.theirs.whole(object);
-        let is_trusted = "SELECT bool_and(trusted) FROM pg_available_extension_versions JOIN pg_available_extensions USING (name) WHERE name = $1 AND version = default_version";
         if object.is_manual
-            || object.kind == Kind::Extension && !local::holds(is_trusted, &[object.name.as_deref().into()])
+            || object.kind == Kind::Extension && !object.name.as_deref().is_some_and(is_trusted_extension)
         {
             refuse("a mirror does not create it by itself".into());
         } else if object.kind == Kind::Table
@@ -95,7 +105,7 @@ impl Comparison<'_> {
             refuse(format!("{} does not exist here", whole.key));
         }
         // These contain no code.
-        if matches!(object.kind, Kind::Privilege | Kind::Comment | Kind::Owner) {
+        if matches!(object.kind, Kind::Privilege | Kind::Comment | Kind::Owner) || whole.kind == Kind::Database {
             return None;
         }
         let name = self.owner(object)?;
@@ -110,10 +120,17 @@ impl Comparison<'_> {
     }
 
     /// `authorize` returns the role to which code is confined.
-    fn run(&mut self, subject: &Object, repair: Repair, authorize: impl FnOnce(&Self) -> Option<Oid>) -> bool {
+    pub(super) fn run(
+        &mut self,
+        subject: &Object,
+        repair: Repair,
+        authorize: impl FnOnce(&Self) -> Option<Oid>,
+    ) -> bool {
+        let mut is_authorized = false;
         let outcome = subtransaction::attempt(|| {
             server::begin_writing();
             let role = authorize(self);
+            is_authorized = true;
             let execute = || {
                 // An earlier repair of this round may have dropped it.
                 let undefined = [
@@ -127,7 +144,7 @@ impl Comparison<'_> {
                     .for_each(|drop| _ = subtransaction::catch_any(&undefined, || spi::run(drop)));
                 repair.statements.iter().for_each(|statement| spi::run(statement));
             };
-            self.with_settings(subject, || role.map_or_else(execute, |role| owner_code::confine(role, execute)));
+            self.with_settings(subject, || role.map_or_else(&execute, |role| owner_code::confine(role, &execute)));
         });
         if let Err(failure) = outcome {
             let is_lock = subtransaction::is_locked(&failure);
@@ -135,8 +152,16 @@ impl Comparison<'_> {
                 failure.raise_as(format!("could not change {}", subject.key));
             }
             self.is_blocked |= is_lock;
+            // A refresh has the privileges of the view's owner, whoever runs it.
+            let lacks_privilege = failure.sqlstate == ERRCODE_INSUFFICIENT_PRIVILEGE
+                && subject.kind != Kind::Contents
+                && !server::is_superuser();
+            let needs_user =
+                !is_authorized || lacks_privilege || !local::missing_roles(subject.roles.clone()).is_empty();
+            let sqlstate = failure.code().to_owned();
             let detail = failure.detail.map_or(String::new(), |detail| format!(" ({detail})"));
-            self.failures.insert(subject.key.clone(), failure.message + &detail);
+            self.failures
+                .insert(subject.key.clone(), Obstacle { sqlstate, cause: failure.message + &detail, needs_user });
             return false;
         }
         self.failures.remove(&subject.key);
@@ -146,7 +171,12 @@ impl Comparison<'_> {
         true
     }
 
-    fn with_settings(&self, subject: &Object, body: impl FnOnce()) {
+    fn with_settings(&self, subject: &Object, body: impl Fn()) {
+        let environment = self.environments.of(self.theirs.whole(subject).owner.as_deref());
+        let body = || match subject.kind {
+            Kind::Contents => environment.apply(Work::Refresh, &body),
+            _ => environment.run_ddl(&body),
+        };
         let path =
             subject.operator_schemas.iter().fold("pg_catalog".to_owned(), |path, more| format!("{path}, {more}"))
                 + ", pg_temp";
@@ -248,10 +278,17 @@ impl Comparison<'_> {
 
     /// Repairs all that can be. The rows must have caught up.
     pub fn reconcile(&mut self) {
+        self.repair(|_| true);
+    }
+
+    fn repair(&mut self, is_chosen: impl Fn(&Object) -> bool) {
         for _ in 0..MAX_ROUNDS {
             let mut has_progressed = self.restore_displaced();
             has_progressed |= self.drop_all(self.obsolete().into_iter().cloned().collect());
-            for object in Vec::from_iter(self.pending().into_iter().cloned()) {
+            if self.free_names() {
+                self.refresh();
+            }
+            for object in Vec::from_iter(self.pending().into_iter().filter(|it| is_chosen(it)).cloned()) {
                 // Replacing a type also replaces those that contain it.
                 let is_rebuilt = matches!(object.kind, Kind::Type | Kind::Table) && self.ours.has(&object.key);
                 if self.differs(&object) && self.apply(&object) {
@@ -268,10 +305,21 @@ impl Comparison<'_> {
         }
     }
 
-    /// Has [`Self::reconcile`] refresh the materialized views.
-    pub fn expire_contents(&mut self) {
+    /// The quoted roles that the source's objects name.
+    pub fn roles(&self) -> Vec<String> {
+        self.pending().iter().flat_map(|it| it.roles.iter().cloned()).collect()
+    }
+
+    /// Empties the materialized views, and repairs all else. The views may read rows that are not copied yet.
+    pub fn reconcile_without_contents(&mut self) {
         let stale = self.ours.all().filter(|it| it.kind == Kind::Contents && self.is_wanted(it));
         self.drop_all(stale.cloned().collect());
+        self.repair(|object| object.kind != Kind::Contents);
+    }
+
+    /// Refreshes the materialized views that [`Self::reconcile_without_contents`] has left empty.
+    pub fn reconcile_contents(&mut self) {
+        self.repair(|object| object.kind == Kind::Contents);
     }
 
     /// Logs what a running mirror could not follow. An outdated policy fails its table, since it could show hidden rows.
@@ -284,7 +332,7 @@ impl Comparison<'_> {
                     && is_active(it)
                     && self.table_ids.get(&self.ours.whole(object).key) == Some(&it.table_id)
             };
-            let cause = cause.map_or("a local transaction holds a lock", String::as_str);
+            let cause = cause.map_or("a local transaction holds a lock", |it| it.cause.as_str());
             match self.tables.iter().find(is_its_table) {
                 Some(table) => suspension::blame(table, || {
                     let sqlstate = if self.is_blocked {

@@ -8,6 +8,7 @@ pub(super) mod partitions;
 pub(super) mod tables;
 pub(super) mod types;
 
+use super::environment::Environment;
 use super::local::{self, join, quote};
 use crate::pg::pg_sys::Oid;
 use crate::pg::spi;
@@ -58,7 +59,12 @@ pub struct Definition {
     pub version: Version,
     /// Changes if the publication may have omitted changes of the table.
     pub membership: Option<String>,
+    pub owner: Option<String>,
+    /// The owner's settings when the definition was read.
+    pub environment: Environment,
     pub is_partitioned: bool,
+    /// A partition has a definition that its parent lacks, or another object needs it.
+    pub needs_partitions: bool,
     /// The OIDs and names of the tables that inherit from it.
     pub children: Vec<(u32, String)>,
     /// The highest column number, including dropped columns.
@@ -75,6 +81,8 @@ pub struct Definition {
     pub tree: Vec<partitions::Member>,
     /// User-defined types, each after those that it contains.
     pub types: Vec<types::Type>,
+    /// The user-defined collations of its columns and their types.
+    pub collations: Vec<types::Collation>,
     /// Why it cannot be mirrored, with the repairs.
     pub problems: Vec<String>,
 }

@@ -1,6 +1,7 @@
 //! Creates targets, and alters them as their sources are altered.
 
-use super::{Column, Definition, Name};
+use super::{Column, Definition, Name, partitions};
+use crate::mirror::catalog::Mirror;
 use crate::mirror::local::{self, join, quote};
 use crate::pg::catalog::relations;
 use crate::pg::pg_sys::Oid;
@@ -9,6 +10,7 @@ use pgrx::spi::quote_literal;
 
 /// Names the indexes that only the mirror needs.
 pub const KEY_INDEX_PREFIX: &str = "orochi_key_";
+pub(super) const COLUMNAR: &str = " USING columnar";
 
 impl Column {
     fn sql_type(&self) -> String {
@@ -30,15 +32,26 @@ impl Definition {
     }
 }
 
-pub fn create(name: &Name, definition: &Definition) {
-    let column = |column: &Column| column.sql_definition() + if column.is_required { " NOT NULL" } else { "" };
+/// A partitioned table becomes one table, unless its partitions are needed.
+pub fn create(mirror: &Mirror, name: &Name, definition: &Definition) {
+    let root = definition.tree.first().filter(|_| definition.needs_partitions);
+    let column = |column: &Column| match root.and_then(|root| root.sql_not_null(&column.name)) {
+        Some(constraint) => format!("{} {constraint}", column.sql_definition()),
+        None if column.is_required => format!("{} NOT NULL", column.sql_definition()),
+        None => column.sql_definition(),
+    };
     let elements = join(definition.columns.iter().map(column).chain(definition.sql_primary_key()), ", ");
     name.create_schema();
-    spi::run(&format!("CREATE TABLE {} ({elements}) USING columnar", name.sql()));
+    let storage = root.map_or(COLUMNAR.into(), |root| root.sql_storage(true));
+    definition.environment.run_ddl(|| spi::run(&format!("CREATE TABLE {} ({elements}){storage}", name.sql())));
+    let mut tables = vec![name.clone()];
+    if root.is_some() {
+        tables.extend(partitions::create_all(mirror, name, definition));
+    }
     index_key(&name.sql(), definition);
     if definition.primary_key.is_empty() || definition.is_deferrable {
         // So that the target can be published in turn.
-        spi::run(&format!("ALTER TABLE {} REPLICA IDENTITY FULL", name.sql()));
+        tables.iter().for_each(|table| spi::run(&format!("ALTER TABLE {} REPLICA IDENTITY FULL", table.sql())));
     }
 }
 
@@ -161,7 +174,7 @@ impl Migration<'_> {
             }
             if before.sql_type() != after.sql_type() {
                 let using = if is_empty && after.generated.is_none() { " USING NULL" } else { "" };
-                alter_column(&format!("TYPE {}{using}", after.sql_type()));
+                self.new.environment.run_ddl(|| alter_column(&format!("TYPE {}{using}", after.sql_type())));
             }
             if before.is_required && !after.is_required {
                 let is_identity = "SELECT attidentity <> '' FROM pg_attribute WHERE attrelid = $1 AND attname = $2";
@@ -175,12 +188,13 @@ impl Migration<'_> {
         let mut added = Vec::from_iter(self.new.columns.iter().filter(|column| !kept.contains(&column.number)));
         // In a new table, a generated column can precede those that it reads.
         added.sort_by_key(|column| column.generated.is_some() && self.old.version.oid != self.new.version.oid);
+        let add_column = |clause: String| self.new.environment.run_ddl(|| alter(format!("ADD COLUMN {clause}")));
         for column in added {
             if column.generated.is_some() {
-                alter(format!("ADD COLUMN {}", column.sql_definition()));
+                add_column(column.sql_definition());
             } else {
                 let value = column.missing_value.as_ref().map_or("NULL".into(), quote_literal);
-                alter(format!("ADD COLUMN {} DEFAULT {value}", column.sql_definition()));
+                add_column(format!("{} DEFAULT {value}", column.sql_definition()));
                 alter(format!("ALTER {} DROP DEFAULT", column.sql()));
             }
         }

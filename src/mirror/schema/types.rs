@@ -1,10 +1,11 @@
-//! Creates and alters the local copies of user-defined types. They have the source's schema and name.
+//! Creates and alters the local copies of user-defined types and collations. They have the source's schema and name.
 
 use super::{Definition, Name};
 use crate::mirror::errors;
 use crate::mirror::local::{self, join, quote};
 use crate::pg::pg_sys::Oid;
 use crate::pg::spi;
+use crate::pg::transaction::subtransaction;
 use pgrx::spi::quote_literal;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +17,13 @@ pub struct Type {
     /// The OID and `xmin` of each enum label, which also show a rename that was reverted.
     #[serde(default)]
     label_versions: Vec<String>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Collation {
+    name: Name,
+    /// Those of CREATE COLLATION.
+    options: String,
 }
 
 /// The number, name and type of a composite type's attribute.
@@ -39,6 +47,12 @@ enum Shape {
 ///
 /// Stored values are changed only if they are all in `targets`, which will be copied again.
 pub fn follow(old: &Definition, new: &Definition, targets: &[Oid]) {
+    for Collation { name, options } in &new.collations {
+        if local::holds("to_regcollation($1) IS NULL", &[name.sql().into()]) {
+            name.create_schema();
+            spi::run(&format!("CREATE COLLATION {} ({options})", name.sql()));
+        }
+    }
     for after in &new.types {
         let before = old.types.iter().find(|before| before.oid == after.oid);
         if !after.exists() {
@@ -51,6 +65,27 @@ pub fn follow(old: &Definition, new: &Definition, targets: &[Oid]) {
                 _ => {}
             }
             after.check();
+        }
+    }
+}
+
+/// Whether any user may install an extension. A mirror installs no others.
+pub fn is_trusted_extension(name: &str) -> bool {
+    let is_trusted = "SELECT bool_and(trusted) FROM pg_available_extension_versions JOIN pg_available_extensions USING (name) WHERE name = $1 AND version = default_version";
+    local::holds(is_trusted, &[name.into()])
+}
+
+/// Installs the trusted extensions that have a new table's types. If that fails, [`follow`] names the statement.
+pub fn provide_extensions(definition: &Definition) {
+    for missing in &definition.types {
+        if let Shape::External(extension) = &missing.shape
+            && !missing.exists()
+            && is_trusted_extension(extension)
+        {
+            _ = subtransaction::attempt(|| {
+                missing.name.create_schema();
+                spi::run(&format!("CREATE EXTENSION {} SCHEMA {}", quote(extension), quote(&missing.name.schema)));
+            });
         }
     }
 }

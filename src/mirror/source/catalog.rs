@@ -2,6 +2,7 @@
 
 use super::Source;
 use crate::mirror::catalog::{Mirror, Table};
+use crate::mirror::environment::Environments;
 use crate::mirror::schema::{Definition, Name, Version};
 use serde::Serialize;
 use serde_json::json;
@@ -43,10 +44,13 @@ impl<'a> Selection<'a> {
     }
 
     pub fn definitions(&self, source: &Source) -> Vec<Definition> {
-        source.query_catalog(
-            concat!(include_str!("versions.sql"), include_str!("definitions.sql")),
-            &[&json!(self).to_string()],
-        )
+        let query = concat!(include_str!("versions.sql"), include_str!("definitions.sql"));
+        let mut definitions: Vec<Definition> = source.query_catalog(query, &[&json!(self).to_string()]);
+        let environments = Environments::read(source);
+        for definition in &mut definitions {
+            definition.environment = environments.of(definition.owner.as_deref());
+        }
+        definitions
     }
 
     /// Like [`Self::definitions`], but an exclusive lock on an unchanged table does not make it wait.

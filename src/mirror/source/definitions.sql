@@ -1,5 +1,18 @@
 -- Follows versions.sql, and returns a Definition for each table.
-SELECT json_strip_nulls(json_build_object('version', c.version, 'membership', c.membership, 'is_partitioned', c.relkind = 'p', 'last_column', c.relnatts,
+SELECT json_strip_nulls(json_build_object('version', c.version, 'membership', c.membership, 'is_partitioned', c.relkind = 'p', 'last_column', c.relnatts, 'owner', pg_get_userbyid(c.relowner),
+    'needs_partitions', EXISTS (SELECT FROM members m WHERE m.root = c.oid AND m.oid <> c.oid AND (
+        m.relowner <> c.relowner OR m.relrowsecurity OR NOT coalesce(c.relacl, '{}') @> m.relacl
+        OR EXISTS (SELECT FROM pg_description WHERE (classoid, objoid) = ('pg_class'::regclass, m.oid))
+        OR EXISTS (SELECT FROM pg_constraint WHERE (conrelid = m.oid OR confrelid = m.oid) AND conparentid = 0 AND coninhcount = 0)
+        OR EXISTS (SELECT FROM pg_index JOIN pg_class x ON x.oid = indexrelid WHERE indrelid = m.oid AND NOT x.relispartition)
+        OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = m.oid AND NOT tgisinternal AND tgparentid = 0)
+        OR EXISTS (SELECT FROM pg_depend WHERE (refclassid, refobjid) = ('pg_class'::regclass, m.oid)
+            AND (classid IN ('pg_rewrite'::regclass, 'pg_policy'::regclass, 'pg_proc'::regclass, 'pg_statistic_ext'::regclass)
+                OR classid = 'pg_attrdef'::regclass AND objid NOT IN (SELECT oid FROM pg_attrdef WHERE adrelid = m.oid)))
+        OR EXISTS (SELECT FROM pg_type t JOIN pg_depend ON refclassid = t.tableoid AND refobjid IN (t.oid, t.typarray) WHERE t.oid = m.reltype AND deptype = 'n')
+        OR EXISTS (SELECT FROM pg_attribute a JOIN pg_attribute r ON (r.attrelid, r.attname) = (c.oid, a.attname)
+            LEFT JOIN pg_attrdef d ON (d.adrelid, d.adnum) = (m.oid, a.attnum) LEFT JOIN pg_attrdef e ON (e.adrelid, e.adnum) = (c.oid, r.attnum)
+            WHERE a.attrelid = m.oid AND (a.attnotnull > r.attnotnull OR a.attacl IS NOT NULL OR pg_get_expr(d.adbin, m.oid) <> coalesce(pg_get_expr(e.adbin, c.oid), ''))))),
     'children', ARRAY(SELECT json_build_array(i.oid::bigint, i.oid::regclass) FROM pg_inherits JOIN pg_class i ON i.oid = inhrelid
         WHERE inhparent = c.oid AND c.relkind = 'r' AND i.relpersistence <> 't'),
     'key', k.key, 'primary_key', pk.columns, 'is_deferrable', NOT pk.indimmediate,
@@ -24,17 +37,12 @@ SELECT json_strip_nulls(json_build_object('version', c.version, 'membership', c.
         FROM members m WHERE c.relkind = 'p' AND m.root = c.oid AND m.relkind <> 'p'),
     'tree', (
         SELECT json_agg(json_build_object('oid', m.oid::bigint, 'name', json_build_object('schema', n.nspname, 'name', m.relname), 'parent', inhparent::bigint,
-            'bound', pg_get_expr(m.relpartbound, m.oid), 'key', pg_get_partkeydef(m.oid)) ORDER BY (SELECT count(*) FROM pg_partition_ancestors(m.oid)), m.oid)
+            'bound', pg_get_expr(m.relpartbound, m.oid), 'key', pg_get_partkeydef(m.oid),
+            'not_null', (SELECT json_object_agg(a.attname, conname) FROM pg_constraint JOIN pg_attribute a ON (a.attrelid, a.attnum) = (conrelid, conkey[1])
+                WHERE conrelid = m.oid AND contype = 'n' AND a.attname IN (SELECT attname FROM pg_constraint JOIN pg_attribute ON (attrelid, attnum) = (conrelid, conkey[1])
+                    WHERE conrelid = c.oid AND contype = 'n' AND convalidated))) ORDER BY (SELECT count(*) FROM pg_partition_ancestors(m.oid)), m.oid)
         FROM members m JOIN pg_namespace n ON n.oid = m.relnamespace LEFT JOIN pg_inherits ON inhrelid = m.oid WHERE c.relkind = 'p' AND m.root = c.oid),
     'types', (
-        WITH RECURSIVE used (oid, depth) AS (
-            SELECT atttypid, 0 FROM pg_attribute WHERE attrelid = c.oid AND atttypid >= 16384
-            UNION SELECT part, depth + 1 FROM used JOIN pg_type t USING (oid), LATERAL (
-                VALUES (t.typelem), (t.typbasetype)
-                UNION ALL SELECT atttypid FROM pg_attribute WHERE attrelid = t.typrelid
-                UNION ALL SELECT rngsubtype FROM pg_range WHERE rngtypid = t.oid
-                UNION ALL SELECT rngtypid FROM pg_range r WHERE t.typtype = 'm' AND to_jsonb(r) ->> 'rngmultitypid' = t.oid::text) p (part)
-            WHERE part >= 16384)
         SELECT json_agg(json_build_object('oid', t.oid::bigint, 'name', json_build_object('schema', n.nspname, 'name', t.typname),
             'label_versions', ARRAY(SELECT concat_ws(' ', oid, xmin) FROM pg_enum WHERE enumtypid = t.oid ORDER BY oid), 'shape', CASE
             WHEN e.extname IS NOT NULL OR t.typtype = 'b' OR (SELECT relkind <> 'c' FROM pg_class WHERE oid = t.typrelid) THEN json_build_object('external', coalesce(e.extname, ''))
@@ -44,9 +52,17 @@ SELECT json_strip_nulls(json_build_object('version', c.version, 'membership', c.
                 ', multirange_type_name = ' || (to_jsonb(r) ->> 'rngmultitypid')::oid::regtype)) FROM pg_range r WHERE rngtypid = t.oid)
             ELSE json_build_object('composite', ARRAY(SELECT json_build_array(attnum, attname, format_type(atttypid, atttypmod))
                 FROM pg_attribute WHERE attrelid = t.typrelid AND NOT attisdropped ORDER BY attnum)) END) ORDER BY u.depth DESC, t.oid)
-        FROM (SELECT oid, max(depth) AS depth FROM used GROUP BY oid) u JOIN pg_type t USING (oid) JOIN pg_namespace n ON n.oid = t.typnamespace
+        FROM unnest(used.oids, used.depths) u (oid, depth) JOIN pg_type t USING (oid) JOIN pg_namespace n ON n.oid = t.typnamespace
         LEFT JOIN (pg_depend d JOIN pg_extension e ON e.oid = d.refobjid) ON (d.classid, d.objid, d.deptype) = (t.tableoid, t.oid, 'e')
         WHERE t.typtype <> 'm' AND t.typinput <> 'array_in'::regproc OR t.typtype = 'd'),
+    'collations', (
+        SELECT json_agg(json_build_object('name', json_build_object('schema', n.nspname, 'name', l.collname), 'options', concat_ws(', ',
+            coalesce('LOCALE = ' || quote_literal(coalesce(j ->> 'colllocale', j ->> 'colliculocale')), format('LC_COLLATE = %L, LC_CTYPE = %L', l.collcollate, l.collctype)),
+            'RULES = ' || quote_literal(j ->> 'collicurules'), 'PROVIDER = ' || CASE l.collprovider WHEN 'i' THEN 'icu' WHEN 'b' THEN 'builtin' ELSE 'libc' END,
+            'DETERMINISTIC = ' || l.collisdeterministic::text)))
+        FROM pg_collation l JOIN pg_namespace n ON n.oid = l.collnamespace, to_jsonb(l) j
+        WHERE l.oid >= 16384 AND n.nspname <> 'pg_catalog' AND l.oid IN (SELECT attcollation FROM pg_attribute WHERE attrelid = c.oid AND NOT attisdropped
+            UNION ALL SELECT typcollation FROM pg_type WHERE oid = ANY (used.oids) UNION ALL SELECT rngcollation FROM pg_range WHERE rngtypid = ANY (used.oids))),
     'problems', ARRAY(
         SELECT format(problem, m.oid::regclass) FROM members m, LATERAL (SELECT CASE
             WHEN m.relkind = 'f' THEN 'Partition %s is a foreign table, whose changes cannot be decoded.'
@@ -82,6 +98,16 @@ FROM versions c JOIN members own ON (own.root, own.oid) = (c.oid, c.oid)
 LEFT JOIN (SELECT indrelid, indimmediate, (indkey::int2[])[0:indnkeyatts - 1] AS columns FROM pg_index WHERE indisprimary AND indisvalid) pk ON pk.indrelid = c.oid
 LEFT JOIN LATERAL (SELECT key FROM coalesce(own.identity, CASE WHEN pk.indimmediate THEN pk.columns END) key
     WHERE NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attnum = ANY (key) AND attgenerated <> '')) k ON true
+CROSS JOIN LATERAL (
+    WITH RECURSIVE used (oid, depth) AS (
+        SELECT atttypid, 0 FROM pg_attribute WHERE attrelid = c.oid AND atttypid >= 16384
+        UNION SELECT part, depth + 1 FROM used JOIN pg_type t USING (oid), LATERAL (
+            VALUES (t.typelem), (t.typbasetype)
+            UNION ALL SELECT atttypid FROM pg_attribute WHERE attrelid = t.typrelid
+            UNION ALL SELECT rngsubtype FROM pg_range WHERE rngtypid = t.oid
+            UNION ALL SELECT rngtypid FROM pg_range r WHERE t.typtype = 'm' AND to_jsonb(r) ->> 'rngmultitypid' = t.oid::text) p (part)
+        WHERE part >= 16384)
+    SELECT array_agg(oid) AS oids, array_agg(depth) AS depths FROM (SELECT oid, max(depth) AS depth FROM used GROUP BY oid) u) used
 CROSS JOIN (SELECT ($1 -> 'is_own_publication')::bool) o (is_own)
 -- Version 18 can publish generated columns, and requires that for those of a replica identity.
 CROSS JOIN (SELECT is_required, is_required AND NOT EXISTS (SELECT FROM publication p WHERE to_jsonb(p) ->> 'pubgencols' = 'n') AS is_published
