@@ -144,7 +144,7 @@ impl Comparison<'_> {
                     .for_each(|drop| _ = subtransaction::catch_any(&undefined, || spi::run(drop)));
                 repair.statements.iter().for_each(|statement| spi::run(statement));
             };
-            self.with_settings(subject, || role.map_or_else(&execute, |role| owner_code::confine(role, &execute)));
+            self.with_settings(subject, || role.map_or_else(execute, |role| owner_code::confine(role, execute)));
         });
         if let Err(failure) = outcome {
             let is_lock = subtransaction::is_locked(&failure);
@@ -174,8 +174,8 @@ impl Comparison<'_> {
     fn with_settings(&self, subject: &Object, body: impl Fn()) {
         let environment = self.environments.of(self.theirs.whole(subject).owner.as_deref());
         let body = || match subject.kind {
-            Kind::Contents => environment.apply(Work::Refresh, &body),
-            _ => environment.run_ddl(&body),
+            Kind::Contents => environment.apply(Work::Refresh, body),
+            _ => environment.run_ddl(body),
         };
         let path =
             subject.operator_schemas.iter().fold("pg_catalog".to_owned(), |path, more| format!("{path}, {more}"))
