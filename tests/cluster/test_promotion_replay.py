@@ -74,6 +74,7 @@ def test_obstacles_are_reported_and_prevent_promotion(trio):
     await_status(primary, "epoch = 0")
 
 
+@pytest.mark.slow
 def test_failover_finishes_paused_and_delayed_replay(trio):
     configure(trio[0], {TIMEOUT: "6s"})
     primary, standby, witness = start_standby(trio)

@@ -150,7 +150,7 @@ def test_results_equal_those_of_plain_tables(machines, reader, fault):
             assert step in plan and (fault != "none" or "standby 127" in plan and "failed" not in plan), plan
 
 
-@pytest.mark.slow(unless="overflowed")
+@pytest.mark.slow
 @pytest.mark.parametrize("savepoints", [1, 70], ids=["listed", "overflowed"])
 def test_old_snapshot(machines, writer, reader, savepoints):
     """A transaction that was running stays hidden, also beyond the 64 subtransactions that a snapshot lists."""

@@ -31,6 +31,7 @@ def count_of(session, sql):
     return cursor.rowcount
 
 
+@pytest.mark.slow
 def test_rows_and_counts(session):
     make_twins(session, ROWS)
     for query in QUERIES:

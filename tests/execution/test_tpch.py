@@ -104,6 +104,7 @@ def skip_if_hopeless(title, way):
 
 # One function, so that one server does for all of it.
 @pytest.mark.slow(unless="^moved.*-serial$|^updated.*, parallel$")
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("title", QUERIES)
 @pytest.mark.parametrize("state", ("moved", "updated"))

@@ -164,7 +164,7 @@ STATEMENTS = [
 ]
 
 
-@pytest.mark.slow(unless="^heap$")
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["heap", "columnar", "mixed"])
 def test_statements(db, method):
     """Every form of INSERT, UPDATE, DELETE and MERGE does what it does on a plain table, though its chunks are missing, and however they are stored."""

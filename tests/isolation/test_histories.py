@@ -35,7 +35,7 @@ def run_on_machines(machines, *access_methods, **options):
     return Run(dsns, all_workloads(*access_methods), **options)
 
 
-@pytest.mark.slow(unless="heap")
+@pytest.mark.slow
 @pytest.mark.parametrize("access_method", ["heap", "columnar"])
 def test_one_server(make_server, access_method):
     """With heap tables, this is PostgreSQL without the extension, so a finding is a fault of the checker."""

@@ -228,6 +228,7 @@ def test_snapshot_during_another_prepare(cluster, level):
             first.query("ROLLBACK PREPARED 'waiting'")
 
 
+@pytest.mark.slow
 def test_snapshot_from_before_the_cluster(installation):
     with Cluster(installation, size=2) as pair:
         first, second = pair.servers

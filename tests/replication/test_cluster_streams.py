@@ -36,7 +36,6 @@ def test_subscriber_stays_equal(installation, make_server):
     change_capture.run(installation, Subscriber(make_server, change_capture.TABLES))
 
 
-@pytest.mark.gate
 def test_publications_are_propagated(two):
     db = two.connect()
     ok(db, f"""CREATE TABLE t {COLUMNS}; {DISTRIBUTE}; CREATE TABLE own (id int); CREATE SCHEMA "S s"; CREATE ROLE clerk;

@@ -64,6 +64,7 @@ def with_literals(sql, first, second):
     return sql.replace("$1", f"{first}::int").replace("$2", f"{second}::int")
 
 
+@pytest.mark.slow(keep=18)
 @pytest.mark.parametrize("name", STATEMENTS)
 def test_same_results(routed, plain, tenants, name):
     (here, also_here), (there, also_there) = tenants[1], tenants[2]
