@@ -116,3 +116,26 @@ COMMENT ON PROCEDURE orochi.rehearse_cutover IS 'lists all that the cutover of a
 CREATE FUNCTION orochi.ignore_mirror_definition(name text, pattern text) RETURNS void
     LANGUAGE c AS 'MODULE_PATHNAME', 'ignore_mirror_definition_wrapper';
 COMMENT ON FUNCTION orochi.ignore_mirror_definition IS 'adds to the definitions that may differ between a mirror and its source';
+-- Pipelines: unmatched fields and empty columns.
+ALTER TABLE orochi_internal.pipeline_warning ALTER message DROP NOT NULL, ADD field text, ADD field_type text, ADD empty_column text;
+
+CREATE VIEW orochi_internal.pipeline_coverage WITH (security_barrier) AS
+    SELECT p.pipeline_id, CASE WHEN w.field IS NULL THEN 'column' ELSE 'field' END AS kind, COALESCE(w.field, w.empty_column) AS name,
+        CASE WHEN pg_catalog.starts_with(w.subject, 'match field ') AND c.relkind IN ('r', 'p', 'f') AND pg_catalog.octet_length(w.field) BETWEEN 1 AND 63
+                AND NOT EXISTS (SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid AND a.attname = w.field)
+                AND (pg_catalog.getdatabaseencoding() = 'UTF8' OR pg_catalog.strpos(w.field, '?') = 0)
+            THEN pg_catalog.format('ALTER TABLE %I.%I ADD COLUMN %I %s', n.nspname, c.relname, w.field, pg_catalog.to_regtype(COALESCE(w.field_type, 'text'))) END AS statement
+    FROM orochi_internal.pipeline p JOIN orochi_internal.pipeline_warning w USING (pipeline_id)
+    JOIN pg_catalog.pg_class c ON c.oid = p.target JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+    WHERE COALESCE(w.field, w.empty_column) IS NOT NULL AND pg_catalog.pg_has_role(p.owner, 'USAGE');
+GRANT SELECT ON orochi_internal.pipeline_coverage TO PUBLIC;
+
+CREATE FUNCTION orochi.pipeline_unmatched(pipeline_id bigint, OUT kind text, OUT name text, OUT statement text) RETURNS SETOF record
+    LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT c.kind, c.name, c.statement FROM orochi_internal.pipeline_coverage c WHERE c.pipeline_id = pipeline_unmatched.pipeline_id
+    UNION ALL SELECT r.* FROM orochi_internal.remote_pipeline_rows('pipeline_unmatched', pipeline_unmatched.pipeline_id) remote,
+        json_to_record(remote) r (kind text, name text, statement text)
+    ORDER BY 1, 2;
+END;
+COMMENT ON FUNCTION orochi.pipeline_unmatched(bigint) IS 'fields of a pipeline that match no column, and columns that have received no value';

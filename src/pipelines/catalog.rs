@@ -32,6 +32,11 @@ pub fn has_change_state() -> bool {
     catalog::relation_exists(Some("orochi_internal"), "pipeline_change_state")
 }
 
+/// Whether it has added the reports of unmatched fields and empty columns.
+pub fn has_coverage() -> bool {
+    catalog::relation_exists(Some("orochi_internal"), "pipeline_coverage")
+}
+
 pub struct Definition {
     pub name: String,
     pub owner: Oid,

@@ -4,9 +4,10 @@ use super::catalog;
 use super::message::{Input, LoadError, NO_DATA, Outcome};
 use super::source::Payload;
 use crate::pg::server::session_settings;
-use orochi_formats::Malformed;
+use orochi_formats::{Layout, Malformed};
 use pgrx::IntoDatum;
 use pgrx::datum::DatumWithOid;
+use std::borrow::Cow;
 
 /// Errors quote the bad value, which the letter contains anyway.
 const MAX_ERROR_CHARS: usize = 2000;
@@ -27,11 +28,16 @@ pub fn store(pipeline: i64, inputs: &[Input], outcomes: &[Outcome]) {
             .map(|c| if c != '\0' && (is_utf8 || c.is_ascii()) { c } else { '?' })
             .collect()
     };
+    let shown: Vec<_> =
+        letters.iter().map(|(input, _)| input.bytes().map(|bytes| input.layout.display(bytes))).collect();
+    let shown = || shown.iter().map(Option::<Cow<[u8]>>::as_deref);
+    let texts = Vec::from_iter(shown().map(|bytes| as_text(bytes?, is_utf8)));
+    let raw = Vec::from_iter(shown().zip(&texts).map(|(bytes, text)| bytes.filter(|_| text.is_none())));
     let mut columns = vec![
         ("source", array(&letters, |(input, _)| input.source)),
         ("position", array(&letters, |(input, _)| input.position)),
-        ("message", array(&letters, |(input, _)| as_text(input, is_utf8))),
-        ("raw", array(&letters, |(input, _)| input.bytes().filter(|_| as_text(input, is_utf8).is_none()))),
+        ("message", texts.into()),
+        ("raw", raw.into()),
         ("sqlstate", array(&letters, |(_, error)| error.sqlstate.as_str())),
         ("error", array(&letters, |(_, error)| printable(&error.message))),
         ("detail", array(&letters, |(_, error)| error.detail.as_deref().map(printable))),
@@ -39,7 +45,11 @@ pub fn store(pipeline: i64, inputs: &[Input], outcomes: &[Outcome]) {
     if catalog::is_upgraded() {
         let mut saved = std::collections::HashMap::new();
         let layout = |(input, _): Rejection| {
-            saved.entry(std::ptr::from_ref(input.layout)).or_insert_with(|| input.layout.save().into_bytes()).clone()
+            let layout = saved.entry(std::ptr::from_ref(input.layout)).or_insert_with(|| input.layout.save());
+            match input.bytes().filter(|_| input.layout.has_records() && is_replayable(input)) {
+                Some(record) => Layout::attach_record(layout, record).into_bytes(),
+                None => layout.clone().into_bytes(),
+            }
         };
         columns.extend([
             ("key", array(&letters, |(input, _)| input.key)),
@@ -81,9 +91,8 @@ fn array<'a, T: IntoDatum>(letters: &[Rejection<'a>], value: impl FnMut(Rejectio
 }
 
 /// The message without its line ending, if it is valid text in this database.
-fn as_text<'a>(input: &Input<'a>, is_utf8: bool) -> Option<&'a str> {
-    let text =
-        std::str::from_utf8(input.bytes()?).ok().filter(|text| !text.contains('\0') && (is_utf8 || text.is_ascii()));
+fn as_text(message: &[u8], is_utf8: bool) -> Option<&str> {
+    let text = std::str::from_utf8(message).ok().filter(|text| !text.contains('\0') && (is_utf8 || text.is_ascii()));
     text.map(|text| text.trim_end_matches(['\r', '\n']))
 }
 

@@ -55,7 +55,8 @@ const REJECTED: &str = "SELECT format('pipeline %s (%s)', p.pipeline_id, p.name)
 const WARNED: &str = "SELECT format('pipeline %s (%s)', p.pipeline_id, p.name),
         concat('The target may differ from the source', CASE WHEN pg_has_role($caller::oid, p.owner, 'USAGE') THEN ': ' || string_agg(w.message, '; ' ORDER BY w.subject) END, '.'),
         'Fix the cause and load the affected rows again. orochi.alter_pipeline() clears the warnings.'
-    FROM orochi_internal.pipeline p JOIN orochi_internal.pipeline_warning w USING (pipeline_id) GROUP BY p.pipeline_id ORDER BY p.pipeline_id";
+    FROM orochi_internal.pipeline p JOIN orochi_internal.pipeline_warning w USING (pipeline_id)
+    WHERE NOT starts_with(w.subject, 'match ') GROUP BY p.pipeline_id ORDER BY p.pipeline_id";
 
 /// Adds a row for each pipeline that does not run though it should or is stuck, and for each with dead letters. Registered in `_PG_init`.
 pub fn check(rows: &mut Vec<HealthRow>) {

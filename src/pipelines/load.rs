@@ -1,6 +1,7 @@
 //! The transaction that makes delivery exactly-once: it holds the rows, the dead letters and the checkpoints of a batch.
 
 use super::catalog::{self, Definition};
+use super::coverage::Coverage;
 use super::message::{Input, LoadError, Outcome, Scope};
 use super::source::Trouble;
 use super::transform::{self, Mapping, Transformed};
@@ -57,6 +58,12 @@ impl Loader {
     pub fn fields(&self) -> Rc<Fields> {
         let lock = LockMode::AccessShare;
         server::transaction(|| self.definition.with_mapping(lock, self.knows_dates, |mapping| mapping.fields.clone()))
+    }
+
+    /// Withdraws the reports of fields and columns that new options or columns have resolved.
+    pub fn review_coverage(&self) {
+        let review = |mapping: &Mapping| Coverage::default().store(self.pipeline, mapping);
+        server::transaction(|| self.definition.with_mapping(LockMode::AccessShare, self.knows_dates, review));
     }
 
     /// Commits a prefix of the messages. `record` runs in the same transaction, with the outcome of each.
@@ -125,11 +132,15 @@ type Applied = (Vec<Outcome>, Vec<i64>);
 /// Transforms and writes a non-empty prefix of the messages. An error comes with the length of the prefix that contains its cause.
 fn apply(mapping: &Mapping, inputs: &[Input], policy: write::Policy) -> Result<Applied, (usize, Box<LoadError>)> {
     let count = if mapping.config.is_upsert { inputs.len().min(MAX_UPSERT_MESSAGES) } else { inputs.len() };
-    let Transformed { changes, mut outcomes, obstacle, warnings } = transform::transform(mapping, &inputs[..count]);
+    let Transformed { changes, mut outcomes, obstacle, warnings, unmatched } =
+        transform::transform(mapping, &inputs[..count]);
     if let Some(error) = obstacle.filter(|error| outcomes.is_empty() || error.scope == Scope::Server) {
         return Err((1, error));
     }
     let unblocked = write::write(&changes, &mut outcomes, policy).map_err(|error| (outcomes.len(), error))?;
     warnings::store(policy.pipeline, &warnings);
+    let mut coverage = Coverage::default();
+    coverage.add(unmatched, &changes, &outcomes);
+    coverage.store(policy.pipeline, mapping);
     Ok((outcomes, unblocked))
 }

@@ -7,9 +7,11 @@
 //! - [`stream`] takes batches of messages from a [`source`], and [`replay`] takes them from the dead letters.
 //! - [`load`] commits a batch: [`orochi_formats`] parses it, [`transform`] computes typed rows, and [`write`] stores them.
 //! - [`change_state`] holds the order of a change stream, and [`warnings`] what may make its target differ from the source.
+//! - [`coverage`] reports fields without a column, and columns without a value.
 
 mod catalog;
 mod change_state;
+mod coverage;
 mod dead_letter_view;
 mod dead_letters;
 mod dump;

@@ -1,6 +1,7 @@
 //! `orochi.preview_pipeline()`: reads and transforms the next messages in the caller's session, and writes nothing.
 
 use super::catalog::{self, Definition};
+use super::coverage::Coverage;
 use super::message::Input;
 use super::source::{Batch, Checkpoints, Polled, Source, Trouble};
 use super::transform::{self, Mapping, Transformed};
@@ -73,7 +74,8 @@ fn preview_pipeline(
         if let Err(trouble) = definition.check_privileges() {
             fail(PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE, trouble.what).raise();
         }
-        let preview = Preview { mapping, checkpoints, limit, lines: Vec::new(), bytes: 0 };
+        let preview =
+            Preview { mapping, checkpoints, limit, lines: Vec::new(), bytes: 0, coverage: Coverage::default() };
         // The subtransaction is always rolled back, with whatever expressions have written.
         let lines = subtransaction::probe(|| server::with_setting(c"lock_timeout", None, || preview.run(&definition)));
         lines.unwrap_or_else(|failure| failure.raise_as(what())).unwrap_or_else(|trouble| unready(trouble.what).raise())
@@ -86,6 +88,7 @@ struct Preview<'a> {
     limit: usize,
     lines: Vec<Line>,
     bytes: usize,
+    coverage: Coverage,
 }
 
 impl Preview<'_> {
@@ -113,6 +116,7 @@ impl Preview<'_> {
                 },
             }
         }
+        self.coverage.notify(self.mapping);
         Ok(self.lines)
     }
 
@@ -127,7 +131,9 @@ impl Preview<'_> {
                 continue;
             }
             let _scratch = crate::pg::memory::ScratchContext::enter();
-            let Transformed { changes, outcomes, obstacle, .. } = transform::transform(self.mapping, &[input]);
+            let Transformed { changes, outcomes, obstacle, unmatched, .. } =
+                transform::transform(self.mapping, &[input]);
+            self.coverage.add(unmatched, &changes, &outcomes);
             if let Some(error) = obstacle {
                 self.push(&input, "stop", None, Some(error.to_string()));
                 source.block(input.source, Trouble::failing(input.locate(&error)));

@@ -89,7 +89,7 @@ fn remote_pipeline_rows(view_name: NotNull<&str>, pipeline_id: Option<i64>) -> S
         "pipeline_dead_letters" => {
             view("pipeline_dead_letters", "SELECT to_json(d) FROM orochi.pipeline_dead_letters d")
         }
-        function @ ("pipeline_checkpoints" | "pipeline_stats" | "pipeline_lag") => {
+        function @ ("pipeline_checkpoints" | "pipeline_stats" | "pipeline_lag" | "pipeline_unmatched") => {
             let query = format!("SELECT to_json(r) FROM orochi.{function}($1) r");
             let found = pipeline_id.and_then(|id| Some(rows::read(host(id)?, &query, &[&id.to_string()]).or_raise()));
             SetOfIterator::new(found.into_iter().flatten())

@@ -20,9 +20,21 @@ struct Letter {
     timestamp: Option<i64>,
     layout: Option<Vec<u8>>,
     headers: Vec<u8>,
+    /// Whether `bytes` is a typed record.
+    is_record: bool,
 }
 
 impl Letter {
+    /// Replaces the JSON of a Parquet or Avro record with the record itself.
+    fn with_record(self) -> Self {
+        match self.layout.as_deref().and_then(|saved| Layout::detach_record(std::str::from_utf8(saved).ok()?)) {
+            Some((layout, record)) => {
+                Self { bytes: Some(record), layout: Some(layout.into()), is_record: true, ..self }
+            }
+            None => self,
+        }
+    }
+
     fn input<'a>(&'a self, index: usize, layout: &'a Layout) -> Input<'a> {
         let Self { position, partition, timestamp, .. } = *self;
         let payload = self.bytes.as_deref().map_or(Payload::Tombstone, Payload::Data);
@@ -43,20 +55,24 @@ impl Letter {
 fn queued(pipeline: i64) -> Vec<Letter> {
     let headers = if catalog::has_change_state() { "headers" } else { "NULL::bytea" };
     let query = format!("SELECT letter_id, source, position, COALESCE(raw, convert_to(message, getdatabaseencoding())), key, partition, timestamp_ms, layout, {headers}
-        FROM (SELECT *, sum(COALESCE(octet_length(raw), octet_length(message), 0) + COALESCE(octet_length(key), 0) + COALESCE(octet_length({headers}), 0))
+        FROM (SELECT *, sum(COALESCE(octet_length(raw), octet_length(message), 0) + COALESCE(octet_length(key), 0) + COALESCE(octet_length(layout), 0) + COALESCE(octet_length({headers}), 0))
                 OVER (ORDER BY letter_id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
             FROM orochi_internal.pipeline_dead_letter WHERE pipeline_id = $1 AND replay = 'queued' ORDER BY letter_id LIMIT $2) d
         WHERE COALESCE(bytes_before, 0) < $3 ORDER BY letter_id");
-    catalog::query(&query, &[pipeline.into(), MAX_REPLAY_LETTERS.into(), MAX_REPLAY_BYTES.into()], |row| Letter {
-        id: row.value(1),
-        source: row.value(2),
-        position: row.value(3),
-        bytes: row.get(4),
-        key: row.get(5),
-        partition: row.get(6),
-        timestamp: row.get(7),
-        layout: row.get(8),
-        headers: row.value(9),
+    catalog::query(&query, &[pipeline.into(), MAX_REPLAY_LETTERS.into(), MAX_REPLAY_BYTES.into()], |row| {
+        Letter {
+            id: row.value(1),
+            source: row.value(2),
+            position: row.value(3),
+            bytes: row.get(4),
+            key: row.get(5),
+            partition: row.get(6),
+            timestamp: row.get(7),
+            layout: row.get(8),
+            headers: row.value(9),
+            is_record: false,
+        }
+        .with_record()
     })
 }
 
@@ -64,10 +80,11 @@ fn queued(pipeline: i64) -> Vec<Letter> {
 pub fn replay(loader: &mut Loader) -> Result<bool, Trouble> {
     let pipeline = loader.pipeline;
     let letters = server::transaction(|| if catalog::is_upgraded() { queued(pipeline) } else { Vec::new() });
-    for letters in letters.chunk_by(|a, b| a.layout == b.layout) {
+    for letters in letters.chunk_by(|a, b| a.layout == b.layout && a.is_record == b.is_record) {
         let (fields, definition) = (loader.fields(), &loader.definition);
         let saved = letters[0].layout.as_deref().map(String::from_utf8_lossy);
         let layout = match Layout::restore(definition.format, &definition.options, &fields, saved.as_deref()) {
+            Ok(layout) if letters[0].is_record => layout.clone().of_records(layout.schema),
             Ok(layout) => layout,
             Err(error) => {
                 let statement = "UPDATE orochi_internal.pipeline_dead_letter SET replay = NULL, detail = 'Replay failed: ' || $2 WHERE letter_id = ANY ($1)";

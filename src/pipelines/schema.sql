@@ -85,11 +85,14 @@ CREATE TABLE orochi_internal.pipeline_change_state (
     PRIMARY KEY (pipeline_id, key)
 ) WITH (fillfactor = 85);
 
--- Why the target of a change stream may differ from its source.
+-- Why the target of a change stream may differ from its source, and the reports of coverage.rs.
 CREATE TABLE orochi_internal.pipeline_warning (
     pipeline_id bigint NOT NULL REFERENCES orochi_internal.pipeline ON DELETE CASCADE,
     subject     text NOT NULL,
-    message     text NOT NULL,
+    message     text,
+    field        text,
+    field_type   text,
+    empty_column text,
     PRIMARY KEY (pipeline_id, subject)
 );
 
@@ -254,6 +257,27 @@ BEGIN ATOMIC
     ORDER BY 1;
 END;
 COMMENT ON FUNCTION orochi.pipeline_lag(bigint) IS 'lag of a pipeline in each file, object or partition';
+
+CREATE VIEW orochi_internal.pipeline_coverage WITH (security_barrier) AS
+    SELECT p.pipeline_id, CASE WHEN w.field IS NULL THEN 'column' ELSE 'field' END AS kind, COALESCE(w.field, w.empty_column) AS name,
+        CASE WHEN pg_catalog.starts_with(w.subject, 'match field ') AND c.relkind IN ('r', 'p', 'f') AND pg_catalog.octet_length(w.field) BETWEEN 1 AND 63
+                AND NOT EXISTS (SELECT FROM pg_catalog.pg_attribute a WHERE a.attrelid = c.oid AND a.attname = w.field)
+                AND (pg_catalog.getdatabaseencoding() = 'UTF8' OR pg_catalog.strpos(w.field, '?') = 0)
+            THEN pg_catalog.format('ALTER TABLE %I.%I ADD COLUMN %I %s', n.nspname, c.relname, w.field, pg_catalog.to_regtype(COALESCE(w.field_type, 'text'))) END AS statement
+    FROM orochi_internal.pipeline p JOIN orochi_internal.pipeline_warning w USING (pipeline_id)
+    JOIN pg_catalog.pg_class c ON c.oid = p.target JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace
+    WHERE COALESCE(w.field, w.empty_column) IS NOT NULL AND pg_catalog.pg_has_role(p.owner, 'USAGE');
+GRANT SELECT ON orochi_internal.pipeline_coverage TO PUBLIC;
+
+CREATE FUNCTION orochi.pipeline_unmatched(pipeline_id bigint, OUT kind text, OUT name text, OUT statement text) RETURNS SETOF record
+    LANGUAGE sql STABLE
+BEGIN ATOMIC
+    SELECT c.kind, c.name, c.statement FROM orochi_internal.pipeline_coverage c WHERE c.pipeline_id = pipeline_unmatched.pipeline_id
+    UNION ALL SELECT r.* FROM orochi_internal.remote_pipeline_rows('pipeline_unmatched', pipeline_unmatched.pipeline_id) remote,
+        json_to_record(remote) r (kind text, name text, statement text)
+    ORDER BY 1, 2;
+END;
+COMMENT ON FUNCTION orochi.pipeline_unmatched(bigint) IS 'fields of a pipeline that match no column, and columns that have received no value';
 
 REVOKE EXECUTE ON FUNCTION orochi_internal.begin_pipeline(bigint, oid), orochi_internal.advance_pipeline(bigint, jsonb),
     orochi_internal.trouble_pipeline(bigint, text, boolean), orochi_internal.pipeline_to_start() FROM PUBLIC;

@@ -5,6 +5,7 @@ use super::remote::{self, PIPELINES};
 use super::{change_state, process, warnings};
 use crate::audit::{self, Effect, Operation};
 use crate::cluster::metadata::definition::Distribution;
+use crate::cluster::metadata::map::{self, Version};
 use crate::cluster::participant;
 use crate::cluster::session::hosted::forward;
 use crate::pg::catalog::relations;
@@ -34,6 +35,15 @@ fn validate(definition: &Definition) {
             what: format!("unknown encoding \"{encoding}\""),
             hint: "Use the name of a PostgreSQL encoding, or UTF-16.".into(),
         });
+    }
+    // A standby or another node with an older library would misread these.
+    let has_topic_list = definition.options.json("topic").is_some_and(serde_json::Value::is_array);
+    if (has_topic_list || definition.options.flag("commit_offsets").is_some()) && map::cluster_version() < Version::V4 {
+        OrochiError::Unsupported {
+            what: "a list of topics and option \"commit_offsets\" require cluster version 4".into(),
+            hint: Some("Upgrade all nodes, and call orochi.finalize_upgrade()."),
+        }
+        .raise();
     }
     if definition.options.has_transform() {
         definition.inspect(super::transform::note_array_bounds);

@@ -32,6 +32,7 @@ pub struct Stream {
 impl Stream {
     pub fn open(loader: &Loader) -> Result<Self, Trouble> {
         let fields = loader.fields();
+        loader.review_coverage();
         let source = loader.definition.open_source(fields.clone())?;
         let checkpoints = server::transaction(|| catalog::checkpoints(loader.pipeline));
         Ok(Self { source, fields, checkpoints, pending: None, ends: HashMap::new(), is_stale: false })

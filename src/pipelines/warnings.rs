@@ -12,19 +12,23 @@ pub const MAX_WARNINGS: usize = 100;
 /// Messages by subject. `None` withdraws a warning.
 pub type Warnings = BTreeMap<String, Option<String>>;
 
+/// Replaces the characters that the database may be unable to store.
+pub fn printable(text: &str) -> String {
+    let is_storable = text.is_ascii() || session_settings::equals(c"server_encoding", c"UTF8");
+    text.replace(|c: char| c == '\0' || !is_storable && !c.is_ascii(), "?")
+}
+
 pub fn store(pipeline: i64, warnings: &Warnings) {
     if warnings.is_empty() || !catalog::has_change_state() {
         return;
     }
-    let is_utf8 = session_settings::equals(c"server_encoding", c"UTF8");
-    let printable = |text: &String| text.replace(|c: char| c == '\0' || !is_utf8 && !c.is_ascii(), "?");
     let statement = "WITH given AS (SELECT * FROM unnest($2, $3) g (subject, message)),
-            known AS (SELECT subject FROM orochi_internal.pipeline_warning WHERE pipeline_id = $1),
+            known AS (SELECT subject FROM orochi_internal.pipeline_warning WHERE pipeline_id = $1 AND NOT starts_with(subject, 'match ')),
             withdrawn AS (DELETE FROM orochi_internal.pipeline_warning WHERE pipeline_id = $1 AND subject IN (SELECT subject FROM given WHERE message IS NULL))
         INSERT INTO orochi_internal.pipeline_warning SELECT $1, * FROM given WHERE message IS NOT NULL AND subject NOT IN (TABLE known)
             LIMIT (SELECT greatest($4 - count(*), 0) FROM known) ON CONFLICT DO NOTHING RETURNING message";
     let (subjects, messages): (Vec<_>, Vec<_>) =
-        warnings.iter().map(|(subject, message)| (printable(subject), message.as_ref().map(printable))).unzip();
+        warnings.iter().map(|(subject, message)| (printable(subject), message.as_deref().map(printable))).unzip();
     let arguments = [pipeline.into(), subjects.into(), messages.into(), (MAX_WARNINGS as i64).into()];
     crate::pg::server::begin_writing();
     for message in catalog::query(statement, &arguments, |row| row.get::<String>(1)).into_iter().flatten() {

@@ -17,8 +17,8 @@ from harness.session import ok
 
 pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="about Orochi's workers"), pytest.mark.once]
 
-#: The Avro library allocates 28 MB for this record, and cannot handle a failure.
-LONG_ARRAY = HEADER + block(2, nulls=500_000)
+#: This record takes 28 MB, and a failure to allocate them cannot be handled.
+LONG_ARRAY = HEADER + block(2, nulls=14_000_000)
 
 
 @pytest.fixture(name="server")

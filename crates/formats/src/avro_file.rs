@@ -1,9 +1,9 @@
 //! Avro object container files.
 //!
-//! The `apache-avro` crate decodes only the values. Its own reader takes an empty block or a truncated record count
-//! for the end of the file, and ignores data after the declared records of a block.
+//! The reader of the `apache-avro` crate takes an empty block or a truncated record count for the end of the file, and
+//! ignores data after the declared records of a block.
 
-use super::avro::{AvroSchema, invalid};
+use super::avro::AvroSchema;
 use super::blob::{Content, decompression_error};
 use super::memory::{Budget, Reservation};
 use super::reader::{Output, Progress, Records};
@@ -60,7 +60,10 @@ impl Codec {
             Self::Snappy => {
                 budget.check(stored.len().saturating_add(varint(&mut &stored[..])? as usize))?;
                 let mut block = stored.to_vec();
-                apache_avro::Codec::Snappy.decompress(&mut block).map_err(invalid)?;
+                // The first call sets the library's limit.
+                apache_avro::util::max_allocation_bytes(super::MAX_MESSAGE_BYTES);
+                let result = apache_avro::Codec::Snappy.decompress(&mut block);
+                result.map_err(|error| io::Error::other(format!("invalid Avro data: {error}")))?;
                 budget.track(block.into())
             }
         }
@@ -168,7 +171,7 @@ impl AvroFile {
 
 impl Records for AvroFile {
     fn read(&mut self, out: &mut Output) -> io::Result<Progress> {
-        let (decoder, blocks) = (self.schema.decoder().map_err(invalid)?, &mut self.blocks);
+        let blocks = &mut self.blocks;
         while !out.is_full() {
             if blocks.records_left == 0 {
                 if !blocks.advance()? {
@@ -177,14 +180,14 @@ impl Records for AvroFile {
                 continue;
             }
             let mut rest = &blocks.data[..];
-            let value = decoder.read_value(&mut rest).map_err(invalid)?;
+            self.schema.read(&mut rest, &mut out.record)?;
             let length = blocks.data.len() - rest.len();
             blocks.data.advance(length);
             blocks.records_left -= 1;
             if blocks.records_to_skip > 0 {
                 blocks.records_to_skip -= 1;
+                out.record.clear();
             } else {
-                self.schema.write_root(&value, &mut out.json);
                 out.emit();
             }
         }

@@ -65,7 +65,7 @@ pub struct Fields {
 }
 
 /// `customerId`, `Customer ID` and `customer_id` fold to the same string.
-pub(crate) fn fold(name: &str) -> String {
+pub fn fold(name: &str) -> String {
     name.chars().filter(|c| !matches!(c, '_' | '-' | '.') && !c.is_whitespace()).flat_map(char::to_lowercase).collect()
 }
 
@@ -97,6 +97,11 @@ impl Fields {
         }
         found.extend(self.by_path_head.get(name).into_iter().flatten().map(|slot| (*slot, Match::Exact)));
         found
+    }
+
+    /// Whether a slot reads a top-level field. One that `is_shadowed` needs an exact match.
+    pub fn reads(&self, name: &str, is_shadowed: bool) -> bool {
+        !self.whole.is_empty() || self.matches(name).iter().any(|(_, quality)| !is_shadowed || *quality == Match::Exact)
     }
 
     /// For each slot, the index of the top-level name that matches it best.

@@ -2,13 +2,22 @@
 
 use super::csv_header::Csv;
 use super::options::{Format, Options};
+use super::record::Item;
 use super::typed::Declared;
 use super::{Encoding, Fields, json_framing, line_end};
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::rc::Rc;
 
 /// Fields that all rows of a file share, such as partition columns: names, and text or NULL.
 pub type Constants = Vec<(String, Option<String>)>;
+
+/// Fields that a reader omits from its messages: names, and those of SQL types for them.
+pub(crate) type Unread = Vec<(String, Option<&'static str>)>;
+
+/// What a saved layout starts with if it includes its message as a typed record, in base64.
+const RECORD_PREFIX: &str = "{\"record\":\"";
 
 #[derive(Debug, Clone)]
 pub struct Layout {
@@ -16,12 +25,16 @@ pub struct Layout {
     /// Option `encoding`, which a byte-order mark may have overruled.
     declared: Option<Encoding>,
     pub(crate) syntax: Syntax,
+    /// Whether messages are typed records, which have no syntax.
+    has_records: bool,
     /// Whether a field without a column is an error.
     pub(crate) strict: bool,
+    /// The type of JSON messages. For typed records, what their values have in common.
     pub schema: Option<Rc<Declared>>,
     /// The type of Kafka keys.
     pub key_schema: Option<Rc<Declared>>,
     pub(crate) constants: Option<Rc<Constants>>,
+    pub(crate) unread: Option<Rc<Unread>>,
 }
 
 #[derive(Debug, Clone)]
@@ -54,16 +67,54 @@ impl Layout {
             encoding: Encoding::Utf8,
             declared: None,
             syntax: Syntax::Json { lines: false },
+            has_records: false,
             strict,
             schema: None,
             key_schema: None,
             constants: None,
+            unread: None,
         }
     }
 
     /// Declares the type of the records.
     pub fn with_schema(self, schema: Option<Rc<Declared>>) -> Self {
         Self { schema, ..self }
+    }
+
+    /// The same for messages that are typed records.
+    pub fn of_records(self, schema: Option<Rc<Declared>>) -> Self {
+        Self { has_records: true, schema, ..self }
+    }
+
+    pub(crate) fn with_unread(self, unread: Unread) -> Self {
+        Self { unread: (!unread.is_empty()).then(|| Rc::new(unread)), ..self }
+    }
+
+    /// The message as a typed record, if it is one.
+    #[inline]
+    pub fn record<'a>(&self, message: &'a [u8]) -> Option<Item<'a>> {
+        self.has_records().then(|| Item::new(message))
+    }
+
+    #[inline]
+    pub fn has_records(&self) -> bool {
+        self.has_records
+    }
+
+    /// The message as users see it: a typed record becomes JSON.
+    pub fn display<'a>(&self, message: &'a [u8]) -> Cow<'a, [u8]> {
+        self.record(message).map_or(message.into(), |record| record.display().into())
+    }
+
+    /// Adds a typed record to the result of [`Self::save`], since its JSON lacks the types.
+    pub fn attach_record(saved: &str, record: &[u8]) -> String {
+        format!("{RECORD_PREFIX}{}\",{}", BASE64_STANDARD.encode(record), saved.strip_prefix('{').unwrap_or(saved))
+    }
+
+    /// The reverse of [`Self::attach_record`]. `None` if there is no record.
+    pub fn detach_record(saved: &str) -> Option<(String, Vec<u8>)> {
+        let (record, rest) = saved.strip_prefix(RECORD_PREFIX)?.split_once("\",")?;
+        Some((format!("{{{rest}"), BASE64_STANDARD.decode(record).ok()?))
     }
 
     /// Supplies values for fields that a row lacks. Those without a column are ignored.

@@ -1,7 +1,7 @@
 //! Formats: splitting a file into messages, and parsing a message into rows.
 //!
-//! CSV and JSON are parsed in place. Parquet and Avro records are converted to JSON first, so paths, `jsonb` columns and
-//! dead letters work alike for all formats; [`typed`] carries their declared types to the columns.
+//! CSV and JSON are parsed in place. Parquet and Avro are decoded into typed [`record`]s, and [`typed`] converts the
+//! values of both kinds for their columns.
 //! The caller supplies the [`Conversions`] from legacy encodings.
 
 #![forbid(unsafe_code)]
@@ -18,7 +18,6 @@ mod encoding;
 mod fields;
 mod json;
 mod json_framing;
-mod json_writer;
 mod layout;
 mod locale;
 mod memory;
@@ -35,18 +34,21 @@ mod parquet_values;
 pub mod parquet_writer;
 mod parser;
 pub mod reader;
+pub mod record;
 mod text_reader;
 mod thrift;
 pub mod typed;
 #[cfg(test)]
 mod unit;
+mod unmatched;
 mod varint;
 
 pub use encoding::{Conversions, Encoding};
-pub use fields::{Field, Fields, Kind, Selector, extra_field};
+pub use fields::{Field, Fields, Kind, Selector, extra_field, fold};
 pub use json::members;
 pub use layout::{Constants, Layout};
 pub use parser::{Parser, Row, Value};
+pub use unmatched::{MAX_UNMATCHED_FIELDS, Unmatched, UnmatchedField};
 
 /// Larger messages become dead letters.
 pub const MAX_MESSAGE_BYTES: usize = 64 << 20;

@@ -90,6 +90,9 @@ impl Format {
     }
 }
 
+/// Each takes its turn in metadata requests.
+const MAX_TOPICS: usize = 256;
+
 /// What a value may be.
 #[derive(Debug, Clone, Copy)]
 enum Kind {
@@ -107,6 +110,8 @@ enum Kind {
     Flag,
     /// A list of texts, or one text with commas.
     List,
+    /// Like `List`, but a single name stays a text.
+    Topics,
     /// Any JSON value, which `transform::Config` checks.
     Json,
     /// One of some words.
@@ -148,7 +153,7 @@ const S3: &[Spec] = &[
 
 const KAFKA: &[Spec] = &[
     Spec { name: "brokers", kind: Kind::List, required: true, aliases: &["bootstrap_servers"] },
-    required("topic", Kind::Text),
+    required("topic", Kind::Topics),
     Spec { name: "group", kind: Kind::Text, required: false, aliases: &["group_id", "consumer_group"] },
     Spec {
         name: "start_from",
@@ -156,6 +161,7 @@ const KAFKA: &[Spec] = &[
         required: false,
         aliases: &["auto_offset_reset"],
     },
+    option("commit_offsets", Kind::Flag),
     option("on_loss", Kind::Word(&["stop", "skip"])),
     option("security_protocol", Kind::Word(&["plaintext", "ssl", "sasl_plaintext", "sasl_ssl"])),
     option("sasl_mechanism", Kind::Word(&["plain", "scram-sha-256", "scram-sha-512", "oauthbearer"])),
@@ -338,6 +344,9 @@ impl Options {
 
     /// The values of an option that is a list.
     pub fn list(&self, name: &str) -> Option<Vec<String>> {
+        if let Some(single) = self.text(name) {
+            return Some(vec![single.into()]);
+        }
         Some(self.0.get(name)?.as_array()?.iter().filter_map(|item| item.as_str().map(str::to_owned)).collect())
     }
 
@@ -394,6 +403,10 @@ impl Kind {
                 let text = text?.to_lowercase();
                 words.contains(&text.as_str()).then(|| text.into())
             }
+            Self::Topics => match Self::List.read(value)?.as_array()?.as_slice() {
+                [single] => Some(single.clone()),
+                several => (several.len() <= MAX_TOPICS).then(|| several.into()),
+            },
             Self::List => {
                 let items: Vec<&str> = match value {
                     Value::Array(items) => items.iter().map(Value::as_str).collect::<Option<_>>()?,
@@ -416,6 +429,7 @@ impl fmt::Display for Kind {
             Self::Url => f.write_str("an http or https URL without credentials or a query"),
             Self::Flag => f.write_str("true or false"),
             Self::List => f.write_str("an array of strings"),
+            Self::Topics => write!(f, "a topic name, or an array of up to {MAX_TOPICS}"),
             Self::Word(words) => f.write_str(&words.join(" or ")),
         }
     }

@@ -1,17 +1,18 @@
-//! Parquet files: assembles rows as JSON from the definition and repetition levels of their columns.
+//! Parquet files: assembles typed records from the definition and repetition levels of their columns.
 //!
 //! The crate's own row API is not used, since it truncates INT96 timestamps and rejects intervals.
 
 use super::blob::{Blob, Content};
-use super::json_writer::JsonWriter;
+use super::layout::Unread;
 use super::memory::Budget;
 use super::parquet_chunk::Chunk;
 use super::parquet_footer::Footer;
 use super::parquet_pages::CheckedPages;
 use super::parquet_values::{self, Column, Logical};
 use super::reader::{Output, Progress, Records};
-use super::require;
+use super::record::{RecordWriter, Tag};
 use super::typed::Declared;
+use super::{MAX_UNMATCHED_FIELDS, require};
 use parquet::basic::{ConvertedType, LogicalType, Repetition};
 use parquet::errors::{ParquetError, Result};
 use parquet::file::metadata::ColumnChunkMetaData;
@@ -93,40 +94,35 @@ impl Node {
         if self.repetition == Repetition::REPEATED { Declared::List(Box::new(value)) } else { value }
     }
 
-    pub fn write(&self, columns: &mut Columns, out: &mut JsonWriter) -> Result<()> {
+    pub fn write(&self, columns: &mut Columns, out: &mut RecordWriter) -> Result<()> {
         let mut is_present = columns[self.leaves.start].definition_level()? >= self.levels.0;
         if !is_present {
             columns[self.leaves.clone()].iter_mut().try_for_each(|column| column.skip_null())?;
         }
         if self.repetition == Repetition::REPEATED {
-            let [open, close] = if self.shape == Shape::MapEntry { *b"{}" } else { *b"[]" };
-            out.open(open);
+            let open = out.open(if self.shape == Shape::MapEntry { Tag::Object } else { Tag::List });
             while is_present {
                 self.write_value(columns, out)?;
                 is_present = columns[self.leaves.start].repetition_level() >= self.levels.1;
             }
-            out.close(close);
+            out.close(open);
         } else if is_present {
             self.write_value(columns, out)?;
         } else {
-            out.value(());
+            out.null();
         }
         Ok(())
     }
 
-    fn write_value(&self, columns: &mut Columns, out: &mut JsonWriter) -> Result<()> {
+    fn write_value(&self, columns: &mut Columns, out: &mut RecordWriter) -> Result<()> {
         match self.shape {
             Shape::Leaf => columns[self.leaves.start].write(out),
             Shape::Struct => write_struct(&self.children, columns, out),
             Shape::Wrapper => self.children[0].write(columns, out),
             Shape::MapEntry => {
-                let mut key = JsonWriter::default();
+                let mut key = RecordWriter::default();
                 self.children[0].write(columns, &mut key)?;
-                if let Some(error) = key.error() {
-                    out.fail(&error.to_string());
-                }
-                let key = String::from_utf8_lossy(&key.bytes);
-                out.key(serde_json::from_str::<String>(&key).as_deref().unwrap_or(&key));
+                out.name_from(&key);
                 self.children[1].write(columns, out)
             }
         }
@@ -137,13 +133,13 @@ fn declared_struct(fields: &[Node], file: &ParquetFile) -> Declared {
     Declared::Struct(fields.iter().map(|field| (field.name.clone(), field.declared(file))).collect())
 }
 
-fn write_struct(fields: &[Node], columns: &mut Columns, out: &mut JsonWriter) -> Result<()> {
-    out.open(b'{');
+fn write_struct(fields: &[Node], columns: &mut Columns, out: &mut RecordWriter) -> Result<()> {
+    let open = out.open(Tag::Object);
     for field in fields {
-        out.key(&field.name);
+        out.string(&field.name);
         field.write(columns, out)?;
     }
-    out.close(b'}');
+    out.close(open);
     Ok(())
 }
 
@@ -152,6 +148,7 @@ pub struct ParquetFile {
     budget: Budget,
     footer: Footer,
     pub fields: Vec<Node>,
+    unread: Unread,
     /// The file's index and the type of each column that is read.
     projection: Vec<(usize, Logical)>,
     pub columns: Vec<Box<dyn Column>>,
@@ -186,6 +183,17 @@ impl ParquetFile {
     ) -> io::Result<Self> {
         let schema = footer.metadata.file_metadata().schema_descr();
         let types = Logical::of_columns(footer.metadata.file_metadata(), &budget)?;
+        let mut unread = Unread::new();
+        for (leaf, logical) in types.iter().enumerate() {
+            let (root, column) = (schema.get_column_root_idx(leaf), schema.column(leaf));
+            let is_first_leaf = leaf == 0 || schema.get_column_root_idx(leaf - 1) != root;
+            if is_first_leaf && !wanted[root] && unread.len() <= MAX_UNMATCHED_FIELDS {
+                let field = schema.get_column_root(leaf);
+                let is_flat = field.is_primitive() && column.max_rep_level() == 0;
+                let column_type = if is_flat { logical.column_type(column.physical_type()) } else { Some("jsonb") };
+                unread.push((field.name().into(), column_type));
+            }
+        }
         let projection: Vec<_> =
             types.into_iter().enumerate().filter(|(leaf, _)| wanted[schema.get_column_root_idx(*leaf)]).collect();
         let mut fields: Vec<Node> = Vec::new();
@@ -212,6 +220,7 @@ impl ParquetFile {
             budget,
             footer,
             fields,
+            unread,
             projection,
             columns: Vec::new(),
             next_group: 0,
@@ -259,7 +268,7 @@ impl Records for ParquetFile {
         while !out.is_full() {
             if self.rows_left_in_group > 0 {
                 self.rows_left_in_group -= 1;
-                write_struct(&self.fields, &mut self.columns, &mut out.json).map_err(to_io_error)?;
+                write_struct(&self.fields, &mut self.columns, &mut out.record).map_err(to_io_error)?;
                 out.emit();
             } else if !self.advance().map_err(to_io_error)? {
                 return Ok(Progress::Finished);
@@ -274,6 +283,10 @@ impl Records for ParquetFile {
 
     fn schema(&self) -> Option<Rc<Declared>> {
         Some(Rc::new(declared_struct(&self.fields, self)))
+    }
+
+    fn unread(&self) -> Unread {
+        self.unread.clone()
     }
 }
 

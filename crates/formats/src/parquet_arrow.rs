@@ -3,8 +3,8 @@
 //! It is a FlatBuffers message. Field numbers and defaults are those of Arrow's Message.fbs and Schema.fbs.
 
 use super::MAX_NESTING;
-use super::json_writer::{MICROS, MILLIS, NANOS};
 use super::parquet_values::Logical;
+use super::record::{MICROS, MILLIS, NANOS};
 use base64::Engine;
 use std::collections::HashMap;
 

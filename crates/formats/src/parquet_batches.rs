@@ -2,12 +2,12 @@
 
 use super::blob::Blob;
 use super::datums::{self, Cell, Target, Vector};
-use super::json_writer::JsonWriter;
 use super::memory::Budget;
 use super::parquet::{ParquetFile, to_io_error};
 use super::parquet_casts::{Cast, Fallback};
 use super::parquet_footer::Footer;
 use super::reader::catch_panic;
+use super::record::RecordWriter;
 use super::typed::Converter;
 use super::{Constants, Field, Fields, Kind, Selector};
 use std::io;
@@ -137,8 +137,7 @@ impl BatchReader {
 impl Source {
     fn of_field(file: &ParquetFile, field: usize, into: &Column) -> Self {
         let node = &file.fields[field];
-        let fallback =
-            Fallback { json: JsonWriter::default(), declared: node.declared(file), converter: into.converter.clone() };
+        let fallback = Fallback { record: RecordWriter::default(), converter: into.converter.clone() };
         let Some(column) = node.flat_column() else { return Self::Nested { field, fallback } };
         let (physical, logical) = file.column_type(column);
         Self::Flat { column, cast: Cast::new(physical, logical, into.target, &into.converter), fallback }
@@ -156,7 +155,7 @@ impl Cursor {
                     file.columns[*column].read_datums(rows - out.len(), cast, fallback, out)?
                 }
                 Source::Nested { field, fallback } => {
-                    file.fields[*field].write(&mut file.columns, &mut fallback.json)?;
+                    file.fields[*field].write(&mut file.columns, &mut fallback.record)?;
                     let cell = fallback.convert(&mut out.heap);
                     out.push(cell);
                 }

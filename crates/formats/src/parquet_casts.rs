@@ -4,9 +4,9 @@
 //! [`Converter`], which also supplies the error messages.
 
 use super::datums::{Cell, Heap, Target};
-use super::json_writer::{JsonWriter, MICROS, NANOS};
 use super::parquet_values::{Logical, UNIX_EPOCH_JULIAN_DAY};
-use super::typed::{Casts, Converter, Declared, SqlType};
+use super::record::{Item, MICROS, NANOS, RecordWriter};
+use super::typed::{Casts, Converter, Node, SqlType};
 use orochi_encoding::Decimal;
 use parquet::basic::Type;
 use parquet::data_type::{ByteArray, FixedLenByteArray, Int96};
@@ -259,21 +259,20 @@ fn valid_text(bytes: &[u8]) -> Option<&str> {
 
 /// The conversion of nested values, and of those that a cast declines.
 pub struct Fallback {
-    pub json: JsonWriter,
-    pub declared: Declared,
+    pub record: RecordWriter,
     pub converter: Converter,
 }
 
 impl Fallback {
-    /// Consumes the value in `json`.
+    /// Consumes the value in `record`.
     pub fn convert(&mut self, heap: &mut Heap) -> Cell {
-        let raw = String::from_utf8_lossy(&self.json.bytes);
-        let cell = match self.json.error().map_or_else(|| self.converter.convert(&raw, &self.declared), Err) {
+        let convert = || self.converter.convert_node(Node::of(Item::new(&self.record.bytes))?);
+        let cell = match self.record.error().map_or_else(convert, Err) {
             Ok(text) => text.map_or(Cell::NULL, |text| heap.text(&text)),
             Err(error) => heap.invalid(&error),
         };
-        self.json.clear();
-        self.json.bytes.shrink_to(64 << 10);
+        self.record.clear();
+        self.record.bytes.shrink_to(64 << 10);
         cell
     }
 }

@@ -1,11 +1,11 @@
 //! Reads one Parquet column and writes its values according to their logical type.
 
 use super::datums::{Cell, Vector};
-use super::json_writer::{EMBEDDED_NULL, JsonWriter, MICROS, MILLIS, NANOS};
 use super::memory::Budget;
 use super::parquet_arrow;
 use super::parquet_casts::{Cast, Fallback, Physical};
 use super::parquet_pages::CheckedPages;
+use super::record::{MICROS, MILLIS, NANOS, RecordWriter, Tag};
 use super::typed::Declared;
 use parquet::basic::{ConvertedType, LogicalType, TimeUnit, Type};
 use parquet::column::reader::{ColumnReader, ColumnReaderImpl, get_column_reader};
@@ -36,7 +36,7 @@ pub trait Column {
     fn repetition_level(&self) -> i16;
     fn skip_null(&mut self) -> Result<()>;
     /// Writes the current value and advances.
-    fn write(&mut self, out: &mut JsonWriter) -> Result<()>;
+    fn write(&mut self, out: &mut RecordWriter) -> Result<()>;
     /// Converts between 1 and `rows` values of a column that is not nested.
     fn read_datums(&mut self, rows: usize, cast: &Cast, fallback: &mut Fallback, out: &mut Vector) -> Result<()>;
 }
@@ -123,6 +123,16 @@ impl Logical {
         }
     }
 
+    /// The name of an SQL type that can store its values.
+    pub fn column_type(self, physical: Type) -> Option<&'static str> {
+        match (self, physical) {
+            (Self::Unsigned, Type::INT64) => Some("numeric"),
+            (Self::Time { is_utc: true, .. }, _) => Some("timetz"),
+            (Self::Timestamp { is_utc: false, .. }, _) => Some("timestamp"),
+            _ => self.declared(physical).column_type(),
+        }
+    }
+
     fn of(column: &ColumnDescriptor) -> Self {
         use ConvertedType as Legacy;
         let per_second = |unit: &TimeUnit| match unit {
@@ -153,51 +163,50 @@ impl Logical {
         }
     }
 
-    fn write_int32(self, value: &i32, out: &mut JsonWriter) {
+    fn write_int32(self, value: &i32, out: &mut RecordWriter) {
         match self {
-            Self::Unsigned => out.value(value.cast_unsigned()),
+            Self::Unsigned => out.integer(value.cast_unsigned()),
             Self::Date => out.date(*value),
             _ => self.write_int64(&i64::from(*value), out),
         }
     }
 
-    fn write_int64(self, value: &i64, out: &mut JsonWriter) {
+    fn write_int64(self, value: &i64, out: &mut RecordWriter) {
         match self {
-            Self::Unsigned => out.value(value.cast_unsigned()),
+            Self::Unsigned => out.integer(value.cast_unsigned()),
             Self::Decimal { scale } => out.decimal(&value.to_be_bytes(), scale),
             Self::Time { per_second, is_utc } => out.time(*value, per_second, is_utc),
             Self::Timestamp { per_second, is_utc } => out.timestamp(*value, per_second, is_utc),
             Self::Duration { per_second } => out.duration(*value, per_second),
-            _ => out.value(value),
+            _ => out.integer(*value),
         }
     }
 
     /// The legacy timestamp of Spark and Hive: nanoseconds and a Julian day.
-    fn write_int96(self, value: &Int96, out: &mut JsonWriter) {
+    fn write_int96(self, value: &Int96, out: &mut RecordWriter) {
         let [low, high, day] = [0, 1, 2].map(|word| i64::from(value.data()[word]));
         let is_utc = matches!(self, Self::Timestamp { is_utc: true, .. });
         out.timestamp_from_day(day - UNIX_EPOCH_JULIAN_DAY, high << 32 | low, NANOS, is_utc);
     }
 
-    fn write_bytes(self, bytes: &[u8], out: &mut JsonWriter) {
+    fn write_bytes(self, bytes: &[u8], out: &mut RecordWriter) {
         match (self, bytes) {
             (Self::String, _) => match std::str::from_utf8(bytes) {
-                Ok(text) => out.value(text),
+                Ok(text) => out.string(text),
                 Err(_) => out.fail("Parquet string is not valid UTF-8"),
             },
             (Self::Json, _) => match serde_json::from_slice::<&RawValue>(bytes) {
-                Ok(json) if json.get() == "null" => out.raw(format_args!("{EMBEDDED_NULL}")),
-                Ok(json) => out.value(json),
+                Ok(json) => out.scalar(Tag::Json, json.get().as_bytes()),
                 Err(error) => out.fail(&format!("invalid JSON: {error}")),
             },
             (Self::Uuid, _) => match apache_avro::Uuid::from_slice(bytes) {
-                Ok(uuid) => out.raw(format_args!("\"{uuid}\"")),
+                Ok(uuid) => out.uuid(uuid),
                 Err(_) => out.fail("invalid UUID"),
             },
             (Self::Decimal { scale }, _) => out.decimal(bytes, scale),
             (Self::Interval, _) => out.interval(bytes),
-            (Self::Float16, [low, high]) => out.float(half::f16::from_le_bytes([*low, *high]).to_f64()),
-            _ => out.binary(bytes),
+            (Self::Float16, [low, high]) => out.float(Tag::Real, half::f16::from_le_bytes([*low, *high]).to_f64()),
+            _ => out.scalar(Tag::Binary, bytes),
         }
     }
 }
@@ -206,12 +215,14 @@ pub fn open(pages: CheckedPages, logical: Logical) -> Box<dyn Column> {
     use ColumnReader::*;
     let (column, rows) = (&Arc::clone(&pages.column), Arc::clone(&pages.batchable_rows));
     match get_column_reader(Arc::clone(column), Box::new(pages)) {
-        BoolColumnReader(reader) => typed(reader, column, logical, rows, |_, value, out| out.value(value)),
+        BoolColumnReader(reader) => typed(reader, column, logical, rows, |_, value, out| out.boolean(*value)),
         Int32ColumnReader(reader) => typed(reader, column, logical, rows, Logical::write_int32),
         Int64ColumnReader(reader) => typed(reader, column, logical, rows, Logical::write_int64),
         Int96ColumnReader(reader) => typed(reader, column, logical, rows, Logical::write_int96),
-        FloatColumnReader(reader) => typed(reader, column, logical, rows, |_, value, out| out.float(*value)),
-        DoubleColumnReader(reader) => typed(reader, column, logical, rows, |_, value, out| out.float(*value)),
+        FloatColumnReader(reader) => typed(reader, column, logical, rows, |_, value, out| out.float(Tag::Real, *value)),
+        DoubleColumnReader(reader) => {
+            typed(reader, column, logical, rows, |_, value, out| out.float(Tag::Float, *value))
+        }
         ByteArrayColumnReader(reader) => {
             typed(reader, column, logical, rows, |logical, value, out| logical.write_bytes(value.data(), out))
         }
@@ -226,7 +237,7 @@ fn typed<T: DataType<T: Physical>>(
     column: &ColumnDescriptor,
     logical: Logical,
     batchable_rows: Arc<AtomicUsize>,
-    write: fn(Logical, &T::T, &mut JsonWriter),
+    write: fn(Logical, &T::T, &mut RecordWriter),
 ) -> Box<dyn Column> {
     Box::new(TypedColumn {
         batchable_rows,
@@ -244,7 +255,7 @@ fn typed<T: DataType<T: Physical>>(
 
 struct TypedColumn<T: DataType> {
     reader: ColumnReaderImpl<T>,
-    write: fn(Logical, &T::T, &mut JsonWriter),
+    write: fn(Logical, &T::T, &mut RecordWriter),
     logical: Logical,
     batchable_rows: Arc<AtomicUsize>,
     max_definition: i16,
@@ -328,7 +339,7 @@ impl<T: DataType<T: Physical>> Column for TypedColumn<T> {
                 continue;
             }
             let cell = cast.apply(value, &mut out.heap).unwrap_or_else(|| {
-                (self.write)(self.logical, value, &mut fallback.json);
+                (self.write)(self.logical, value, &mut fallback.record);
                 fallback.convert(&mut out.heap)
             });
             *slot = identity.map(|identity| (identity, cell));
@@ -357,7 +368,7 @@ impl<T: DataType<T: Physical>> Column for TypedColumn<T> {
         self.advance(false)
     }
 
-    fn write(&mut self, out: &mut JsonWriter) -> Result<()> {
+    fn write(&mut self, out: &mut RecordWriter) -> Result<()> {
         self.advance(true)?;
         (self.write)(self.logical, self.values.get(self.next_value).ok_or_else(truncated)?, out);
         self.next_value += 1;

@@ -4,10 +4,11 @@
 
 use super::avro_file::AvroFile;
 use super::blob::Content;
-use super::json_writer::JsonWriter;
+use super::layout::Unread;
 use super::memory::Budget;
 use super::options::{Format, Options};
 use super::parquet::ParquetFile;
+use super::record::RecordWriter;
 use super::text_reader::TextReader;
 use super::typed::Declared;
 use super::{EXCERPT_BYTES, Fields, Layout, MAX_MESSAGE_BYTES, Malformed};
@@ -16,7 +17,7 @@ use std::ops::Range;
 use std::panic::{self, AssertUnwindSafe};
 use std::rc::Rc;
 
-/// Receives messages.
+/// Receives messages. Those of Parquet and Avro are typed records, as the [`Layout`] says.
 pub trait Sink {
     fn is_full(&self) -> bool;
 
@@ -72,7 +73,7 @@ pub fn open(
             _ => Box::new(AvroFile::open(content, position, budget)?),
         })
     })?;
-    let layout = layout.with_schema(records.schema());
+    let layout = layout.of_records(records.schema()).with_unread(records.unread());
     Ok(Box::new(RecordReader { records, layout, position }))
 }
 
@@ -87,11 +88,16 @@ pub(crate) trait Records {
     fn schema(&self) -> Option<Rc<Declared>> {
         None
     }
+
+    /// The fields that the records omit because nothing wants them, each with the name of an SQL type.
+    fn unread(&self) -> Unread {
+        Unread::new()
+    }
 }
 
-/// Numbers records and delivers them as JSON.
+/// Numbers records and delivers them.
 pub(crate) struct Output<'a> {
-    pub json: JsonWriter,
+    pub record: RecordWriter,
     sink: &'a mut dyn Sink,
     position: &'a mut i64,
 }
@@ -101,13 +107,13 @@ impl Output<'_> {
         self.sink.is_full()
     }
 
-    /// Delivers the record in `json`.
+    /// Delivers the record that has been written.
     pub fn emit(&mut self) {
-        let bytes = &self.json.bytes;
+        let bytes = &self.record.bytes;
         let length = if bytes.len() > MAX_MESSAGE_BYTES { EXCERPT_BYTES } else { bytes.len() };
-        self.sink.push(*self.position..*self.position + 1, &bytes[..length], self.json.error());
+        self.sink.push(*self.position..*self.position + 1, &bytes[..length], self.record.error());
         *self.position += 1;
-        self.json.clear();
+        self.record.clear();
     }
 }
 
@@ -119,7 +125,7 @@ struct RecordReader {
 
 impl Reader for RecordReader {
     fn read(&mut self, sink: &mut dyn Sink) -> io::Result<Progress> {
-        let mut out = Output { json: JsonWriter::default(), sink, position: &mut self.position };
+        let mut out = Output { record: RecordWriter::default(), sink, position: &mut self.position };
         catch_panic(|| self.records.read(&mut out))
     }
 

@@ -67,7 +67,7 @@ pub fn open(source: SourceType, context: Context) -> Result<Box<dyn Source>, Tro
     match source {
         SourceType::File => Ok(Box::new(files::Files::new(context))),
         SourceType::S3 => Ok(Box::new(s3::Bucket::new(context)?)),
-        SourceType::Kafka => Ok(Box::new(kafka::Topic::new(context)?)),
+        SourceType::Kafka => Ok(Box::new(kafka::Topics::new(context)?)),
     }
 }
 

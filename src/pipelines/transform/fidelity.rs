@@ -91,7 +91,7 @@ impl<'m> Fidelity<'m> {
                 let raw = row.json(watched.slot);
                 watched.is_missing = Some(raw.is_none());
                 if let Some(raw) = raw.filter(|_| change.is_postgres && watched.loss.is_none()) {
-                    watched.loss = watched.loss_in(raw, row.declared(watched.slot), has_text_decimals);
+                    watched.loss = watched.loss_in(&raw, row.declared(watched.slot), has_text_decimals);
                 }
             }
         }

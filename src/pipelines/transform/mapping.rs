@@ -1,7 +1,7 @@
 //! Binds the options to the target's columns: which fields to extract from a message, and how each column gets its value.
 
 use super::column_type;
-use super::config::{Config, Rule};
+use super::config::{Config, Envelope, Rule};
 use crate::pg::catalog::BuiltinType;
 use crate::pg::catalog::columns::{Category, Type};
 use crate::pg::error::OrochiError;
@@ -11,7 +11,7 @@ use crate::pg::{OidExt, catalog};
 use crate::pipelines::sys::row_feed::Expression;
 use crate::pipelines::write::Target;
 use orochi_formats::typed::{ColumnType, Converter, Hints};
-use orochi_formats::{Field, Fields, Kind, Selector};
+use orochi_formats::{Field, Fields, Kind, Selector, fold};
 use std::rc::Rc;
 
 #[derive(Clone, Copy)]
@@ -148,6 +148,20 @@ impl<'a> Mapping<'a> {
         let key_variables = (MESSAGE..variables.len()).filter(is_in_key).collect();
         let fields = Rc::new(Fields::new(fields, knows_dates));
         Self { config, target, variables, assignments, filter, delete_when, key_variables, fields }
+    }
+
+    /// Whether a column is mapped to DEFAULT.
+    pub fn uses_default(&self, column: usize) -> bool {
+        matches!(self.assignments[column], Assignment::Default)
+    }
+
+    /// Whether a field is no data, or is named like a column that option `mapping` fills otherwise.
+    pub fn ignores_field(&self, name: &str) -> bool {
+        let folded = fold(name);
+        // pandas adds its unnamed index to the files that it writes.
+        name.starts_with("__index_level_")
+            || self.config.envelope == Some(Envelope::Flat) && name.starts_with("__")
+            || self.config.mapping.keys().any(|column| fold(column) == folded)
     }
 
     pub fn formulas(&self) -> impl Iterator<Item = &Formula> {

@@ -18,7 +18,8 @@ pub fn load_order(batch: &Batch, definition: &Definition) -> Vec<usize> {
         return order;
     };
     let position = |input: Input| {
-        let (_, envelope) = debezium::split(std::str::from_utf8(input.bytes()?).ok()?).ok()?;
+        let json = input.layout.display(input.bytes()?);
+        let (_, envelope) = debezium::split(std::str::from_utf8(&json).ok()?).ok()?;
         let change = Change::parse(envelope, form, &input).ok()?;
         Some((change.version.sort_key(), change.op != "d"))
     };

@@ -23,6 +23,7 @@ use super::sys::row_feed::{self, Evaluator};
 use super::warnings::Warnings;
 use super::write::Changes;
 use fidelity::Fidelity;
+use orochi_formats::Unmatched;
 use reader::Reader;
 use row::{RowBuilder, Step};
 
@@ -38,6 +39,7 @@ pub struct Transformed<'m> {
     /// The error of the message after that prefix, if it does not make a dead letter.
     pub obstacle: Option<Box<LoadError>>,
     pub warnings: Warnings,
+    pub unmatched: Unmatched,
 }
 
 pub fn transform<'m>(mapping: &'m Mapping<'m>, inputs: &[Input]) -> Transformed<'m> {
@@ -46,6 +48,7 @@ pub fn transform<'m>(mapping: &'m Mapping<'m>, inputs: &[Input]) -> Transformed<
     // A rollback must not undo what expressions have written for earlier messages.
     let step_size = if mapping.formulas().any(|formula| formula.expression.may_write()) { 1 } else { inputs.len() };
     let variables = if mapping.formulas().next().is_some() { mapping.variables.len() } else { 0 };
+    let mut obstacle = None;
     while outcomes.len() < inputs.len() && changes.rows.bytes() < MAX_BATCH_BYTES {
         let (mut step, mut first_row) = (Step::Parsing, changes.rows.len());
         let result = row_feed::isolated(|| {
@@ -73,12 +76,13 @@ pub fn transform<'m>(mapping: &'m Mapping<'m>, inputs: &[Input]) -> Transformed<
         if let Err(error) = result.unwrap_or_else(|failure| Err(explain(failure.into(), step))) {
             changes.truncate(first_row);
             if error.scope != Scope::Message || outcomes.len() == inputs.len() {
-                return Transformed { changes, outcomes, obstacle: Some(error), warnings: fidelity.finish() };
+                obstacle = Some(error);
+                break;
             }
             outcomes.push(Err(error));
         }
     }
-    Transformed { changes, outcomes, obstacle: None, warnings: fidelity.finish() }
+    Transformed { changes, outcomes, obstacle, warnings: fidelity.finish(), unmatched: reader.into_unmatched() }
 }
 
 /// Input functions report bad values with all kinds of SQLSTATEs, so the step decides.

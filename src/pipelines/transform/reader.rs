@@ -6,7 +6,8 @@ use super::debezium::{Change, Layouts, Schemas};
 use super::row::{self, Record, RowBuilder, Values};
 use crate::pipelines::message::{Input, LoadError};
 use crate::pipelines::source::Payload;
-use orochi_formats::{Field, Fields, Kind, Layout, Malformed, Parser, Selector};
+use orochi_formats::record::{Item, Tag};
+use orochi_formats::{Field, Fields, Kind, Layout, Malformed, Parser, Row, Selector, Unmatched};
 use std::rc::Rc;
 
 pub struct Reader {
@@ -21,6 +22,31 @@ struct RecordReader {
     schemas: Schemas,
 }
 
+/// An event or one of its rows. Its JSON serves for the metadata, and its values come from the typed record, if any.
+#[derive(Clone, Copy)]
+struct Image<'a> {
+    json: &'a str,
+    record: Option<Item<'a>>,
+}
+
+impl Image<'_> {
+    fn parse<E: From<Malformed>>(
+        self,
+        parser: &mut Parser,
+        layout: &Layout,
+        each: impl FnMut(&mut Row<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        match self.record {
+            Some(record) => parser.parse_record(layout, record, each),
+            None => parser.parse(layout, self.json.as_bytes(), each),
+        }
+    }
+}
+
+fn is_null(message: &[u8], layout: &Layout) -> bool {
+    layout.record(message).map_or_else(|| message.trim_ascii() == b"null", |record| record.tag == Tag::Null)
+}
+
 impl Reader {
     pub fn new(mapping: &Mapping) -> Self {
         let events = mapping.config.envelope.map(|form| {
@@ -31,6 +57,10 @@ impl Reader {
         Self { records: RecordReader { parser: parser(), key_parser: parser(), schemas: Schemas::default() }, events }
     }
 
+    pub fn into_unmatched(self) -> Unmatched {
+        self.records.parser.into_unmatched()
+    }
+
     #[inline]
     pub fn read(&mut self, input: &Input, builder: &mut RowBuilder) -> Result<(), Box<LoadError>> {
         let records = &mut self.records;
@@ -38,9 +68,10 @@ impl Reader {
             (Payload::Data(bytes), None) => records.parser.parse(input.layout, bytes, |row| {
                 builder.add(Record { input, values: Values::Fields(row), change: None, is_delete: false })
             }),
-            (Payload::Data(bytes), Some((events, form))) if bytes.trim_ascii() != b"null" => {
+            (Payload::Data(bytes), Some((events, form))) if !is_null(bytes, input.layout) => {
                 events.parse(input.layout, bytes, |row| {
-                    records.event(row.json(0).unwrap_or_default(), *form, input, builder)
+                    let json = row.json(0).ok_or_else(Malformed::too_large)?;
+                    records.event(Image { json: &json, record: row.record() }, *form, input, builder)
                 })
             }
             (Payload::Data(_) | Payload::Tombstone, _) => records.tombstone(input, builder),
@@ -52,16 +83,18 @@ impl Reader {
 impl RecordReader {
     fn event(
         &mut self,
-        json: &str,
+        Image { json, record }: Image,
         form: Envelope,
         input: &Input,
         builder: &mut RowBuilder,
     ) -> Result<(), Box<LoadError>> {
         let (payload, layouts) = self.schemas.extract_payload(json, &input.layout.schema)?;
+        // A wrapped payload has its own schema.
+        let record = record.filter(|_| payload.len() == json.len());
         if payload == "null" {
             return self.tombstone(input, builder);
         } else if form == Envelope::Connect {
-            return self.image((payload, &layouts.whole), None, input, builder);
+            return self.image((Image { json: payload, record }, &layouts.whole), None, input, builder);
         }
         let mut change = Change::parse(payload, form, input)?;
         let (name, image, layout) = match change.op {
@@ -85,12 +118,19 @@ impl RecordReader {
         let image = image.ok_or_else(|| {
             LoadError::invalid(format!("Debezium event \"{}\" has no object in \"{name}\"", change.op))
         })?;
+        let part = |name, json| match form {
+            Envelope::Flat => Image { json, record },
+            _ => Image { json, record: record.and_then(|record| record.child(name)) },
+        };
+        let image = part(name, image);
         if let Some(before) = change
             .before
-            .filter(|before| change.op == "u" && self.changes_key(before, image, &layouts, builder.mapping))
+            .filter(|_| change.op == "u")
+            .map(|before| part("before", before))
+            .filter(|before| self.changes_key(*before, image, &layouts, builder.mapping))
         {
             change.is_key_change = true;
-            self.parser.parse(&layouts.before, before.as_bytes(), |row| {
+            before.parse(&mut self.parser, &layouts.before, |row| {
                 builder.add(Record { input, values: Values::Fields(row), change: Some(&change), is_delete: true })
             })?;
         }
@@ -99,13 +139,13 @@ impl RecordReader {
 
     fn image(
         &mut self,
-        (json, layout): (&str, &Layout),
+        (image, layout): (Image, &Layout),
         change: Option<&Change>,
         input: &Input,
         builder: &mut RowBuilder,
     ) -> Result<(), Box<LoadError>> {
         let is_delete = builder.mapping.config.is_upsert && change.is_some_and(|change| change.op == "d");
-        self.parser.parse(layout, json.as_bytes(), |row| {
+        image.parse(&mut self.parser, layout, |row| {
             let rows = builder.changes.rows.len();
             builder.add(Record { input, values: Values::Fields(row), change, is_delete })?;
             if builder.changes.rows.len() > rows { builder.fidelity.check(row, change) } else { Ok(()) }
@@ -113,14 +153,14 @@ impl RecordReader {
     }
 
     /// Debezium sends a key change as an update if the target's key is not the source's primary key.
-    fn changes_key(&mut self, before: &str, after: &str, layouts: &Layouts, mapping: &Mapping) -> bool {
+    fn changes_key(&mut self, before: Image, after: Image, layouts: &Layouts, mapping: &Mapping) -> bool {
         let variables = mapping.key_variables.iter().map(|index| &mapping.variables[*index]);
         if mapping.key_variables.is_empty() || variables.clone().any(|variable| variable.is_whole_message()) {
             return false;
         }
-        let mut key = |image: &str| {
+        let mut key = |image: Image| {
             let mut values: Option<Vec<String>> = None;
-            let parsed = self.parser.parse::<Malformed>(&layouts.after, image.as_bytes(), |row| {
+            let parsed = image.parse::<Malformed>(&mut self.parser, &layouts.after, |row| {
                 values = variables
                     .clone()
                     .map(|variable| row.json(variable.slot?).filter(|raw| *raw != "null").map(Into::into))

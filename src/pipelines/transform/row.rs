@@ -75,14 +75,7 @@ impl Record<'_, '_> {
     /// Whether a variable contains the placeholder of an unchanged TOAST value.
     fn is_unavailable(&self, variable: &Variable, placeholder: &Placeholder) -> bool {
         let (Values::Fields(row), Some(slot)) = (&self.values, variable.slot) else { return false };
-        let Some(raw) = row.json(slot).filter(|_| variable.is_whole_message()) else {
-            return [row.json(slot), row.top_level_json(slot)]
-                .into_iter()
-                .flatten()
-                .any(|raw| placeholder.matches(raw));
-        };
-        let mut found = false;
-        orochi_formats::members(raw, |_, value| found |= placeholder.matches(value)).is_ok() && found
+        row.has_placeholder(slot, placeholder)
     }
 
     fn event(&self, op: Op) -> Event {

@@ -1,6 +1,7 @@
 //! Recognizes what Debezium sends for a TOASTed value that an UPDATE has not changed.
 
-use crate::typed::bytea;
+use crate::record::Tag;
+use crate::typed::{Node, bytea};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE, Engine};
 use serde_json::{Value, json};
 
@@ -13,7 +14,8 @@ const MAX_EXPANSION: usize = 16;
 /// Debezium adapts it to the column: a string, bytes, a map, or an array of it or of its bytes.
 pub struct Placeholder {
     text: String,
-    /// Its forms as JSON strings.
+    /// Its forms as strings, without and with the notation of JSON.
+    plain_strings: Vec<String>,
     strings: Vec<String>,
 }
 
@@ -29,7 +31,26 @@ impl Placeholder {
             &BASE64_URL_SAFE.encode(text),
             &json!({text: text}).to_string(),
         ];
-        Self { text: text.into(), strings: forms.map(|form| Value::from(form).to_string()).into() }
+        Self {
+            text: text.into(),
+            plain_strings: forms.map(String::from).into(),
+            strings: forms.map(|form| Value::from(form).to_string()).into(),
+        }
+    }
+
+    pub(crate) fn matches_node(&self, node: Node) -> bool {
+        let item = match node {
+            Node::Json(raw, _) => return self.matches(raw),
+            Node::Typed(item) => item,
+        };
+        match item.tag {
+            Tag::String => self.plain_strings.iter().any(|string| string.as_bytes() == item.content),
+            Tag::Binary => item.content == self.text.as_bytes(),
+            Tag::List | Tag::Object | Tag::Annotated if item.content.len() < self.text.len() * 2 * MAX_EXPANSION => {
+                item.to_json().is_ok_and(|json| self.matches(&json))
+            }
+            _ => false,
+        }
     }
 
     /// `raw` is a JSON value.

@@ -1,9 +1,10 @@
-//! Converts JSON arrays and objects into arrays, composite values and `hstore`.
+//! Converts lists and objects into arrays, composite values and `hstore`.
 
 use super::convert::{Converted, unfit};
-use super::{ColumnType, Converter, Declared, Logical, logical};
+use super::{ColumnType, Converter, Declared, Node, logical};
 use crate::fields::fold;
 use crate::json::{self, MAX_DIMENSIONS, quote_element};
+use crate::record::Tag;
 use crate::{MAX_MESSAGE_BYTES, Malformed};
 use serde_json::Value;
 
@@ -16,37 +17,22 @@ fn separate(out: &mut String, start: usize, separator: char) -> Result<(), Malfo
     if out.len() > MAX_LITERAL_BYTES { Err(Malformed::too_large()) } else { Ok(()) }
 }
 
-fn try_members<'a>(
-    raw: &'a str,
-    each: &mut dyn FnMut(&str, &'a str) -> Result<(), Malformed>,
-) -> Result<(), Malformed> {
-    let mut result = Ok(());
-    json::members(raw, |name, value| {
-        if result.is_ok() {
-            result = each(name, value);
-        }
-    })?;
-    result
-}
-
 impl Converter {
-    pub(super) fn container<'a>(&self, raw: &'a str, declared: &Declared, column: &ColumnType) -> Converted<'a> {
+    /// `None` if the column takes the value as JSON.
+    pub(super) fn container(&self, node: Node, column: &ColumnType) -> Option<Converted<'static>> {
         let mut out = String::new();
-        match (column, raw.starts_with('[')) {
-            (ColumnType::Array { element, delimiter }, true) => {
-                self.array(raw, declared.child(""), (element, *delimiter), 1, &mut out)?
-            }
-            (ColumnType::Composite(fields), false) => self.composite(raw, declared, fields, &mut out)?,
-            (ColumnType::Hstore, false) => self.hstore(raw, declared, &mut out)?,
-            _ => return decoded_json(raw, declared),
-        }
-        Ok(out.into())
+        let result = match (column, node.is_list()) {
+            (ColumnType::Array { element, delimiter }, true) => self.array(node, (element, *delimiter), 1, &mut out),
+            (ColumnType::Composite(fields), false) => self.composite(node, fields, &mut out),
+            (ColumnType::Hstore, false) => self.hstore(node, &mut out),
+            _ => return None,
+        };
+        Some(result.map(|()| out.into()))
     }
 
     fn array(
         &self,
-        raw: &str,
-        declared: &Declared,
+        node: Node,
         (element, delimiter): (&ColumnType, char),
         dimension: usize,
         out: &mut String,
@@ -54,36 +40,37 @@ impl Converter {
         if dimension > MAX_DIMENSIONS {
             return Err(unfit(format!("number of array dimensions exceeds the maximum allowed ({MAX_DIMENSIONS})")));
         }
-        let has_list_elements =
-            matches!(element, ColumnType::Vector | ColumnType::Array { .. }) || *declared == Declared::Json;
-        // As in an array literal, a string holds the text of a JSON element.
-        let leaf =
-            if (element, declared) == (&ColumnType::Json, &Declared::Unknown) { &Declared::String } else { declared };
+        let has_list_elements = matches!(element, ColumnType::Vector | ColumnType::Array { .. });
+        let takes_bare_values = matches!(
+            element,
+            ColumnType::Boolean | ColumnType::Integer | ColumnType::Real | ColumnType::Float | ColumnType::Other
+        );
         let start = out.len();
         out.push('{');
-        json::leading_array::<Malformed>(raw, &mut |item| {
+        node.elements(&mut |item| {
             separate(out, start, delimiter)?;
+            let is_embedded = matches!(item, Node::Json(_, Declared::Json));
             match item {
-                "null" => out.push_str("NULL"),
-                _ if item.starts_with('[') && !has_list_elements => {
-                    self.array(item, declared.child(""), (element, delimiter), dimension + 1, out)?
+                _ if item.is_null() => out.push_str("NULL"),
+                _ if item.is_list() && !has_list_elements && !is_embedded => {
+                    self.array(item, (element, delimiter), dimension + 1, out)?
                 }
-                _ if matches!(
-                    element,
-                    ColumnType::Boolean
-                        | ColumnType::Integer
-                        | ColumnType::Real
-                        | ColumnType::Float
-                        | ColumnType::Other
-                ) && !item.starts_with(['"', '{', '['])
-                    && !declared.is_encoded() =>
+                Node::Json(raw, declared)
+                    if takes_bare_values && !raw.starts_with(['"', '{', '[']) && !declared.is_encoded() =>
                 {
-                    match self.cast(item, declared, element) {
+                    match self.cast(raw, declared, element) {
                         Some(cast) => out.push_str(&cast?),
-                        None => out.push_str(item),
+                        None => out.push_str(raw),
                     }
                 }
-                _ => quote_element(&self.value(item, leaf, element)?, out),
+                Node::Typed(value) if takes_bare_values && (value.tag.is_number() || value.tag == Tag::Boolean) => {
+                    out.push_str(&self.node(item, element)?)
+                }
+                // As in an array literal, a string holds the text of a JSON element.
+                Node::Json(raw, Declared::Unknown) if *element == ColumnType::Json => {
+                    quote_element(&self.value(raw, &Declared::String, element)?, out)
+                }
+                _ => quote_element(&self.node(item, element)?, out),
             }
             Ok(())
         })?;
@@ -91,15 +78,9 @@ impl Converter {
         Ok(())
     }
 
-    fn composite(
-        &self,
-        raw: &str,
-        declared: &Declared,
-        fields: &[(String, ColumnType)],
-        out: &mut String,
-    ) -> Result<(), Malformed> {
+    fn composite(&self, node: Node, fields: &[(String, ColumnType)], out: &mut String) -> Result<(), Malformed> {
         let mut values = vec![None; fields.len()];
-        try_members(raw, &mut |name, value| {
+        node.members(&mut |name, value| {
             let similar = || fields.iter().position(|field| fold(&field.0) == fold(name));
             let Some(index) = fields
                 .iter()
@@ -112,8 +93,7 @@ impl Converter {
                     Value::from(name).to_string()
                 )));
             };
-            values[index] =
-                (value != "null").then(|| self.value(value, declared.child(name), &fields[index].1)).transpose()?;
+            values[index] = (!value.is_null()).then(|| self.node(value, &fields[index].1)).transpose()?;
             Ok(())
         })?;
         out.push('(');
@@ -125,8 +105,8 @@ impl Converter {
         if out.len() > MAX_LITERAL_BYTES { Err(Malformed::too_large()) } else { Ok(()) }
     }
 
-    fn hstore(&self, raw: &str, declared: &Declared, out: &mut String) -> Result<(), Malformed> {
-        try_members(raw, &mut |name, value| {
+    fn hstore(&self, node: Node, out: &mut String) -> Result<(), Malformed> {
+        node.members(&mut |name, value| {
             if name.contains('\0') {
                 return Err(crate::encoding::invalid_byte("UTF8", 0));
             }
@@ -134,9 +114,12 @@ impl Converter {
             quote_element(name, out);
             out.push_str("=>");
             match value {
-                "null" => out.push_str("NULL"),
-                _ if declared.child(name).natural_type(value).is_some() => quote_element(value.trim_matches('"'), out),
-                _ => quote_element(&self.value(value, declared.child(name), &ColumnType::Text)?, out),
+                _ if value.is_null() => out.push_str("NULL"),
+                Node::Json(raw, declared) if declared.natural_type(raw).is_some() => {
+                    quote_element(raw.trim_matches('"'), out)
+                }
+                Node::Typed(item) if let Some(text) = item.notation() => quote_element(text, out),
+                _ => quote_element(&self.node(value, &ColumnType::Text)?, out),
             }
             Ok(())
         })
@@ -148,10 +131,7 @@ pub(super) fn decoded_json<'a>(raw: &'a str, declared: &Declared) -> Converted<'
     let (mut out, quoted) = (String::new(), |text: &str| Value::from(text).to_string());
     match (declared, raw.as_bytes().first()) {
         _ if raw == "null" || !declared.is_encoded() => return Ok(raw.into()),
-        (Declared::Logical(number @ (Logical::Decimal { .. } | Logical::VariableScaleDecimal)), _) => {
-            out = number.decode(raw)?
-        }
-        (Declared::Logical(other), _) => out = quoted(&other.decode(raw)?),
+        (Declared::Logical(logical), _) => out = logical.decode_as_json(raw)?,
         (Declared::Binary, Some(b'"')) => {
             out =
                 logical::bytes(&json::string(raw)?).map_or_else(|| raw.into(), |bytes| quoted(&logical::bytea(&bytes)))
@@ -166,9 +146,10 @@ pub(super) fn decoded_json<'a>(raw: &'a str, declared: &Declared) -> Converted<'
         }
         (_, Some(b'{')) => {
             out.push('{');
-            try_members(raw, &mut |name, value| {
+            Node::Json(raw, declared).members(&mut |name, value| {
+                let Node::Json(value, declared) = value else { return Ok(()) };
                 separate(&mut out, 0, ',')?;
-                decoded_json(value, declared.child(name)).map(|value| out.extend([&quoted(name), ":", &value]))
+                decoded_json(value, declared).map(|value| out.extend([&quoted(name), ":", &value]))
             })?;
             out.push('}');
         }

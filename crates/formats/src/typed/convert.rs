@@ -1,8 +1,8 @@
 //! Converts a value of a declared type into input for a column's type.
 
 use super::epoch::Unit;
-use super::{Casts, ColumnType, Declared, Logical, SqlType, cast, containers, logical, temporal};
-use crate::json_writer::EMBEDDED_NULL;
+use super::{Casts, ColumnType, Declared, Logical, Node, SqlType, cast, containers, logical, temporal};
+use crate::record::EMBEDDED_NULL;
 use crate::{Malformed, json, locale};
 use serde::de::IgnoredAny;
 use std::borrow::Cow;
@@ -105,29 +105,41 @@ impl Converter {
                 Ok(temporal::ticks(raw, *per_second).map_or(raw.into(), Cow::Owned))
             }
             (Declared::Json, ColumnType::Text, _) => Ok(raw.into()),
-            (declared, _, Some(b'[' | b'{')) => self.container(raw, declared, column),
+            (declared, _, Some(b'[' | b'{')) => match self.container(Node::Json(raw, declared), column) {
+                Some(literal) => literal,
+                None => containers::decoded_json(raw, declared),
+            },
             (_, ColumnType::Bits { .. }, Some(b't' | b'f')) => Ok(if raw == "true" { "1" } else { "0" }.into()),
             (declared, ..) if let Some(cast) = self.cast(raw, declared, column) => cast,
             (declared, _, first) => {
                 let text = if first == Some(&b'"') { json::string(raw)? } else { raw.into() };
-                let text = match debezium {
-                    Some(hints) => hints.standardize(&text, column)?.map_or(text, Cow::Owned),
-                    None => text,
-                };
-                let is_number = declared.is_number();
-                match &self.hints {
-                    Some(hints) if column.scalar().is_temporal() => {
-                        Ok(hints.temporal(&text, is_number, column)?.map_or(text, Cow::Owned))
-                    }
-                    None if is_number && column.is_temporal() && !temporal::is_compact_date(&text, column) => {
-                        Err(unfit(format!("the number {text:.200} has no unit of time: load it into a numeric column")))
-                    }
-                    _ if matches!(column, ColumnType::Integer) && !locale::is_plain_number(&text, false) => {
-                        Ok(locale::integer(&text).map_or(text, Cow::Owned))
-                    }
-                    _ => Ok(text),
-                }
+                self.untyped(text, declared.is_number(), column)
             }
+        }
+    }
+
+    pub(super) fn is_debezium(&self) -> bool {
+        self.hints.as_ref().is_some_and(|hints| hints.is_debezium)
+    }
+
+    /// A scalar that is not cast.
+    #[inline]
+    pub(super) fn untyped<'a>(&self, text: Cow<'a, str>, is_number: bool, column: &ColumnType) -> Converted<'a> {
+        let text = match &self.hints {
+            Some(hints) if hints.is_debezium => hints.standardize(&text, column)?.map_or(text, Cow::Owned),
+            _ => text,
+        };
+        match &self.hints {
+            Some(hints) if column.scalar().is_temporal() => {
+                Ok(hints.temporal(&text, is_number, column)?.map_or(text, Cow::Owned))
+            }
+            None if is_number && column.is_temporal() && !temporal::is_compact_date(&text, column) => {
+                Err(unfit(format!("the number {text:.200} has no unit of time: load it into a numeric column")))
+            }
+            _ if matches!(column, ColumnType::Integer) && !locale::is_plain_number(&text, false) => {
+                Ok(locale::integer(&text).map_or(text, Cow::Owned))
+            }
+            _ => Ok(text),
         }
     }
 
@@ -157,23 +169,27 @@ impl Converter {
     }
 }
 
-fn is_json(text: &str) -> bool {
+pub(super) fn is_json(text: &str) -> bool {
     serde_json::from_str::<IgnoredAny>(text).is_ok()
 }
 
-/// For most types, the bytes are the value's text.
 fn binary<'a>(raw: &'a str, column: &ColumnType) -> Converted<'a> {
     let encoded = json::string(raw)?;
     if *column == ColumnType::Bytea && encoded.starts_with("\\x") {
         return Ok(encoded);
     }
     let Some(bytes) = logical::bytes(&encoded) else { return Err(unfit(format!("{raw:.200} is not valid base64"))) };
-    let text = std::str::from_utf8(&bytes).ok().filter(|text| !text.contains('\0'));
+    binary_input(&bytes, column)
+}
+
+/// For most types, the bytes are the value's text.
+pub(super) fn binary_input(bytes: &[u8], column: &ColumnType) -> Converted<'static> {
+    let text = std::str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
     Ok(Cow::Owned(match (column, text) {
-        (ColumnType::Bytea, _) => logical::bytea(&bytes),
-        (ColumnType::Uuid, _) if bytes.len() == 16 => logical::hex(String::new(), &bytes),
-        (ColumnType::Geometry, None) => logical::hex(String::new(), &bytes),
-        (ColumnType::Json, _) if !text.is_some_and(is_json) => format!("\"\\{}\"", logical::bytea(&bytes)),
+        (ColumnType::Bytea, _) => logical::bytea(bytes),
+        (ColumnType::Uuid, _) if bytes.len() == 16 => logical::hex(String::new(), bytes),
+        (ColumnType::Geometry, None) => logical::hex(String::new(), bytes),
+        (ColumnType::Json, _) if !text.is_some_and(is_json) => format!("\"\\{}\"", logical::bytea(bytes)),
         (_, Some(text)) => text.into(),
         (_, None) => return Err(unfit("the binary value is not UTF-8 text: load it into a bytea column".into())),
     }))

@@ -3,7 +3,7 @@
 use super::Logical;
 use serde::{Deserialize, Serialize};
 
-/// Values are in the notation of the `JsonWriter` method of the same name. Any value may be null.
+/// Values are in the notation that the JSON of a typed record has. Any value may be null.
 ///
 /// Dead letters store this type, so released variants keep their names.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub enum Declared {
     Date,
     Time,
     Timestamp,
-    /// A union with a timestamp. For a date or time column, its strings in the notation of an instant are instants.
+    /// Only in dead letters of version 0.5.0: a union whose strings may be instants.
     TimestampUnion,
     Interval,
     Duration {
@@ -54,6 +54,27 @@ impl Declared {
 
     pub fn is_number(&self) -> bool {
         matches!(self, Self::Integer | Self::Float | Self::Real | Self::Decimal)
+    }
+
+    /// The name of an SQL type that can store its values.
+    pub fn column_type(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Unknown | Self::TimestampUnion => return None,
+            Self::Boolean => "boolean",
+            Self::Integer => "bigint",
+            Self::Float => "double precision",
+            Self::Real => "real",
+            Self::Decimal | Self::Logical(Logical::Decimal { .. } | Logical::VariableScaleDecimal) => "numeric",
+            Self::Binary => "bytea",
+            Self::Json | Self::List(_) | Self::Map(_) | Self::Struct(_) => "jsonb",
+            Self::Uuid => "uuid",
+            Self::Date | Self::Logical(Logical::Date) => "date",
+            Self::Time | Self::Logical(Logical::Time(_)) => "time",
+            Self::Timestamp => "timestamptz",
+            Self::Logical(Logical::Timestamp(_)) => "timestamp",
+            Self::Interval | Self::Duration { .. } | Self::Logical(Logical::Duration(_)) => "interval",
+            Self::String | Self::Logical(_) => "text",
+        })
     }
 
     /// The type of a struct's field, a map's value or a list's element.

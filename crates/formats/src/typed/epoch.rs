@@ -1,6 +1,6 @@
 //! Numbers that count time since the Unix epoch or since midnight, as input for PostgreSQL's date and time types.
 
-use crate::json_writer::Date;
+use crate::record::Date;
 use serde::{Deserialize, Serialize};
 
 const SECOND: i128 = 1_000_000;

@@ -30,7 +30,7 @@ pub enum Logical {
 
 impl Logical {
     /// `None` for a type that needs no decoding.
-    pub(super) fn named(name: &Value, parameters: &Value) -> Option<Self> {
+    pub(crate) fn named(name: &Value, parameters: &Value) -> Option<Self> {
         use Unit::{Microseconds, Milliseconds, Nanoseconds};
         let parameter = |name: &str| parameters[name].as_str()?.parse().ok();
         let prefixes = ["io.debezium.time.", "io.debezium.data.", "org.apache.kafka.connect.data."];
@@ -62,6 +62,13 @@ impl Logical {
     pub(super) fn decode(self, raw: &str) -> Result<String, crate::Malformed> {
         self.try_decode(raw)
             .ok_or_else(|| super::convert::unfit(format!("{raw:.200} is not a valid {self:?} of Kafka Connect")))
+    }
+
+    /// The decoded value as a JSON number or string.
+    pub(crate) fn decode_as_json(self, raw: &str) -> Result<String, crate::Malformed> {
+        let text = self.decode(raw)?;
+        let is_number = matches!(self, Self::Decimal { .. } | Self::VariableScaleDecimal);
+        Ok(if is_number { text } else { Value::from(text).to_string() })
     }
 
     fn try_decode(self, raw: &str) -> Option<String> {

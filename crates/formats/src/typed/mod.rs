@@ -1,7 +1,7 @@
-//! Typed records: the types that a schema declares, the types of columns, and the conversion between them.
+//! The types that a schema declares, the types of columns, and the conversion of values for them.
 //!
-//! A record is JSON, so that paths, `jsonb` columns and dead letters work alike for all formats. Its [`Declared`] type
-//! travels with it in the [`Layout`](crate::Layout), and says what each JSON value means.
+//! The values of a typed [`record`](crate::record) have their own types. For JSON, a [`Declared`] type in the
+//! [`Layout`](crate::Layout) may say what each value means.
 
 mod cast;
 mod column_type;
@@ -9,7 +9,9 @@ mod containers;
 mod convert;
 mod declared;
 pub mod epoch;
+mod items;
 mod logical;
+mod node;
 mod schemaless;
 mod schemas;
 mod temporal;
@@ -19,3 +21,4 @@ pub use column_type::ColumnType;
 pub use convert::{Converter, Hints};
 pub use declared::Declared;
 pub use logical::{Logical, bytea};
+pub(crate) use node::Node;

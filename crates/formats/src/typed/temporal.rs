@@ -155,5 +155,5 @@ pub(super) fn ticks(raw: &str, per_second: i64) -> Option<String> {
     let seconds =
         clock.split(':').try_fold(0_i64, |total, part| total.checked_mul(60)?.checked_add(part.parse().ok()?))?;
     let ticks = seconds.checked_mul(per_second)?.checked_add(fraction.parse().ok()?)?;
-    Some(format!("{}{ticks}", if raw.starts_with("\"-") { "-" } else { "" }))
+    Some(format!("{}{ticks}", if raw.trim_start_matches('"').starts_with('-') { "-" } else { "" }))
 }

@@ -53,3 +53,34 @@ fn blocks_count_toward_the_memory_limit() {
         assert_exceeds_memory(Avro, &file(codec, &[(MEMORY_LIMIT, &vec![0; MEMORY_LIMIT])]));
     }
 }
+
+#[test]
+fn values_without_bytes_and_endless_nesting_are_errors() {
+    let decode = |schema: &str, datum: &[u8]| crate::avro::AvroSchema::parse(schema, &[]).unwrap().to_record(datum);
+    let nulls = r#"{"type": "array", "items": "null"}"#;
+    assert!(decode(nulls, &[4, 0]).is_ok());
+    assert!(decode(nulls, &[&encode_varint(1 << 60)[..], &[0]].concat()).is_err());
+    assert!(decode(r#"{"type": "record", "name": "r", "fields": [{"name": "f", "type": "r"}]}"#, &[]).is_err());
+}
+
+/// Dead letters store records, and a restored dump can contain anything.
+#[test]
+fn damaged_records_are_read_without_panic() {
+    let schema = r#"{"type": "record", "name": "r", "fields": [
+        {"name": "id", "type": {"type": "int", "connect.name": "io.debezium.time.Date"}},
+        {"name": "customer_name", "type": {"type": "map", "values": {"type": "array", "items": "bytes"}}}]}"#;
+    let datum = b"\x02\x06\x02b\0\x02a\0\x02a\x02\x02x\0\0";
+    let record = crate::avro::AvroSchema::parse(schema, &[]).unwrap().to_record(datum).unwrap();
+    let layout = Layout::json(false).of_records(None);
+    assert_eq!(&*layout.display(&record), br#"{"id":1,"customer_name":{"a":["\\x78"],"b":[]}}"#);
+    for at in 0..record.len() {
+        for byte in 0..=u8::MAX {
+            let mut damaged = record.clone();
+            damaged[at] = byte;
+            for message in [&damaged[..], &damaged[..=at]] {
+                layout.display(message);
+                let _ = parse(&customers(), &layout, message);
+            }
+        }
+    }
+}

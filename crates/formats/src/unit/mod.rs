@@ -213,7 +213,9 @@ fn messages(format: Format, file: &[u8], position: usize) -> (Vec<String>, Optio
     let result = Content::new(Arc::new(file.to_vec()))
         .and_then(|content| reader::open(format, &options, &fields, &content, position as i64, true, MEMORY_LIMIT))
         .and_then(|mut reader| reader.read(&mut sink));
-    (sink.0.into_iter().map(|message| String::from_utf8(message.unwrap()).unwrap()).collect(), result.err())
+    let layout = if reader::counts_rows(format) { Layout::json(false).of_records(None) } else { Layout::json(false) };
+    let show = |message: Result<Vec<u8>, _>| String::from_utf8(layout.display(&message.unwrap()).into()).unwrap();
+    (sink.0.into_iter().map(show).collect(), result.err())
 }
 
 /// From every checkpoint.

@@ -2,26 +2,29 @@
 //!
 //! librdkafka blocks all signals in its threads, which never call PostgreSQL.
 
-use super::native::NativeConsumer;
+use super::native::{NativeConsumer, PendingRequest};
 use super::oauth::TokenRefresher;
+use super::partition::PartitionId;
+use super::topic::Topic;
 use crate::pg::check_for_interrupts;
 use crate::pipelines::source::{Context, Trouble};
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
-use rdkafka::consumer::{CommitMode, Consumer};
+use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 use std::cell::{Cell, RefCell};
-use std::ffi::CString;
 use std::time::Duration;
 
 /// The timeout of metadata requests at first, and after one has failed.
 const REQUEST_TIMEOUTS: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(5)];
 
 pub struct Client {
+    /// Declared first, since it must be released before the consumer.
+    pub offset_request: Option<PendingRequest>,
     pub native: NativeConsumer,
-    pub topic: String,
+    /// For errors that concern all of them.
+    topics: String,
     tokens: Option<TokenRefresher>,
-    c_topic: CString,
     brokers: String,
     timeout: Cell<Duration>,
     /// Why the last connection failed.
@@ -43,20 +46,20 @@ impl Client {
             .map_err(|error| Trouble::failing(format!("could not create the Kafka client: {error}")))?;
         let native =
             NativeConsumer::new(consumer).ok_or_else(|| Trouble::failing("the Kafka client has no consumer group"))?;
-        let topic = context.options.text("topic").unwrap_or_default().to_owned();
-        let c_topic = CString::new(topic.as_str()).unwrap_or_default();
-        Ok(Self { native, topic, tokens, c_topic, brokers, timeout: REQUEST_TIMEOUTS[0].into(), failure: None.into() })
+        let topics = context.options.list("topic").unwrap_or_default().join(", ");
+        let timeout = REQUEST_TIMEOUTS[0].into();
+        Ok(Self { offset_request: None, native, topics, tokens, brokers, timeout, failure: None.into() })
     }
 
     pub fn refresh_token(&mut self, context: &Context) -> Result<(), Trouble> {
         self.tokens.as_mut().map_or(Ok(()), |tokens| tokens.refresh(&context.options, &self.native))
     }
 
-    pub fn metadata(&self) -> Result<Metadata, KafkaError> {
-        let metadata = self.native.consumer.fetch_metadata(Some(&self.topic), self.timeout.get());
+    pub fn metadata(&self, Topic { name, c_name, .. }: &Topic) -> Result<Metadata, KafkaError> {
+        let metadata = self.native.consumer.fetch_metadata(Some(&**name), self.timeout.get());
         let metadata = metadata.inspect_err(|_| self.timeout.set(REQUEST_TIMEOUTS[1]))?;
         self.failure.take();
-        let topic = metadata.topics().iter().find(|topic| topic.name() == self.topic);
+        let topic = metadata.topics().iter().find(|topic| topic.name() == &**name);
         let partitions = topic.map(|topic| topic.partitions()).unwrap_or_default();
         let missing = partitions.is_empty().then_some(RDKafkaErrorCode::UnknownTopic);
         if let Some(code) = topic.and_then(|topic| topic.error()).map(Into::into).or(missing) {
@@ -66,50 +69,42 @@ impl Client {
         let broker = [metadata.orig_broker_id()].into_iter().chain(leaders).find(|broker| *broker >= 0);
         check_for_interrupts();
         Ok(Metadata {
-            topic_id: broker.and_then(|broker| self.native.topic_id(&self.c_topic, broker, self.timeout.get())),
+            topic_id: broker.and_then(|broker| self.native.topic_id(c_name, broker, self.timeout.get())),
             partitions: partitions.iter().map(|partition| (partition.id(), partition.leader() >= 0)).collect(),
         })
     }
 
-    fn list(&self, offsets: impl IntoIterator<Item = (i32, Offset)>) -> Result<TopicPartitionList, KafkaError> {
-        let mut list = TopicPartitionList::new();
-        for (partition, offset) in offsets {
-            list.add_partition_offset(&self.topic, partition, offset)?;
-        }
-        Ok(list)
-    }
-
     /// Replaces the assignment, which discards prefetched messages.
-    pub fn assign(&self, offsets: Vec<(i32, Offset)>) -> Result<(), Trouble> {
-        self.list(offsets).and_then(|list| self.native.consumer.assign(&list)).map_err(|error| self.explain(&error))
+    pub fn assign(&self, offsets: &[(PartitionId, Offset)]) -> Result<(), Trouble> {
+        let result = list(offsets).and_then(|list| self.native.consumer.assign(&list));
+        result.map_err(|error| self.explain(&error, &self.topics))
     }
 
-    /// For monitoring tools only, so errors are ignored.
-    pub fn commit(&self, offsets: Vec<(i32, Offset)>) {
-        let _ = self.list(offsets).and_then(|list| self.native.consumer.commit(&list, CommitMode::Async));
+    /// Continues at `offset` if the log still has everything before it that it had in the leader epoch. Otherwise the
+    /// partition gets an error as for an offset that is out of range.
+    pub fn validate(&self, partition: &PartitionId, offset: i64, epoch: i32) -> bool {
+        check_for_interrupts();
+        let position = list(&[(partition.clone(), Offset::Offset(offset))]);
+        position.is_ok_and(|position| self.native.seek_with_epoch(position, epoch, REQUEST_TIMEOUTS[1]))
     }
 
     /// The first offset of a partition, and the one after its last.
-    pub fn watermarks(&self, partition: i32) -> Result<(i64, i64), Trouble> {
+    pub fn watermarks(&self, PartitionId { topic, number }: &PartitionId) -> Result<(i64, i64), Trouble> {
         check_for_interrupts();
-        let found = self.native.consumer.fetch_watermarks(&self.topic, partition, REQUEST_TIMEOUTS[1]);
-        found.map_err(|error| self.explain(&error))
-    }
-
-    pub fn cached_high_watermark(&self, partition: i32) -> Option<i64> {
-        self.native.high_watermark(&self.c_topic, partition)
+        let found = self.native.consumer.fetch_watermarks(topic, *number, REQUEST_TIMEOUTS[1]);
+        found.map_err(|error| self.explain(&error, topic))
     }
 
     /// The offset of the first message at or after a time, if there is one.
-    pub fn offset_for_time(&self, partition: i32, millis: i64) -> Result<Option<i64>, Trouble> {
+    pub fn offset_for_time(&self, partition: &PartitionId, millis: i64) -> Result<Option<i64>, Trouble> {
         check_for_interrupts();
         let query = || {
-            let times = self.list([(partition, Offset::Offset(millis.max(0)))])?;
+            let times = list(&[(partition.clone(), Offset::Offset(millis.max(0)))])?;
             let found = self.native.consumer.offsets_for_times(times, REQUEST_TIMEOUTS[1])?;
-            let Some(found) = found.find_partition(&self.topic, partition) else { return Ok(None) };
+            let Some(found) = found.find_partition(&partition.topic, partition.number) else { return Ok(None) };
             found.error().map(|()| found.offset().to_raw().filter(|offset| *offset >= 0))
         };
-        query().map_err(|error| self.explain(&error))
+        query().map_err(|error| self.explain(&error, &partition.topic))
     }
 
     /// Records a log line without its thread name and duration, which would make each repetition differ.
@@ -118,9 +113,9 @@ impl Client {
         self.failure.replace(Some(cause.split_once(" (after ").map_or(cause, |(cause, _)| cause).into()));
     }
 
-    pub fn explain(&self, error: &KafkaError) -> Trouble {
+    pub fn explain(&self, error: &KafkaError, topic: &str) -> Trouble {
         use RDKafkaErrorCode::*;
-        let Self { brokers, topic, .. } = self;
+        let brokers = &self.brokers;
         match error.rdkafka_error_code() {
             Some(
                 AllBrokersDown | BrokerTransportFailure | OperationTimedOut | Resolve | RequestTimedOut | NodeUpdate,
@@ -139,6 +134,24 @@ impl Client {
             },
         }
     }
+}
+
+pub fn list(offsets: &[(PartitionId, Offset)]) -> Result<TopicPartitionList, KafkaError> {
+    let mut list = TopicPartitionList::new();
+    for (partition, offset) in offsets {
+        list.add_partition_offset(&partition.topic, partition.number, *offset)?;
+    }
+    Ok(list)
+}
+
+pub fn group(context: &Context) -> String {
+    context.options.text("group").map_or_else(|| format!("orochi-{}", context.name), str::to_owned)
+}
+
+/// Whether an error of a metadata request says nothing about other topics.
+pub fn concerns_topic(code: RDKafkaErrorCode) -> bool {
+    use RDKafkaErrorCode::*;
+    is_missing(code) || matches!(code, TopicAuthorizationFailed | InvalidTopic | LeaderNotAvailable)
 }
 
 pub fn is_missing(code: RDKafkaErrorCode) -> bool {
@@ -166,7 +179,7 @@ pub fn read_secret(path: &str) -> Result<String, Trouble> {
 
 fn configure(context: &Context, brokers: &str, fetch_bytes: u64) -> Result<ClientConfig, Trouble> {
     let (options, fetch_bytes) = (&context.options, fetch_bytes.to_string());
-    let group = options.text("group").map_or_else(|| format!("orochi-{}", context.name), str::to_owned);
+    let group = group(context);
     let mut config = ClientConfig::new();
     config.set_log_level(RDKafkaLogLevel::Info);
     for (name, value) in [

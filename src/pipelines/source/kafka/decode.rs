@@ -1,4 +1,4 @@
-//! Removes the framing of schema registries from keys and values, and converts Avro and headers to JSON.
+//! Removes the framing of schema registries from keys and values, and decodes Avro and headers.
 //!
 //! A framed message is a zero byte, a big-endian schema ID of four bytes, and the data. Alternatively a header has
 //! the ID, or the byte 1 and a GUID, and the message is only the data.
@@ -7,6 +7,7 @@ use super::native::Record;
 use super::registry::{Registry, Schema, SchemaId};
 use crate::pipelines::source::{Context, Trouble};
 use orochi_formats::options::Format;
+use orochi_formats::record::{Item, Tag};
 use orochi_formats::typed::{Declared, bytea};
 use orochi_formats::{Layout, Malformed};
 use serde::de::IgnoredAny;
@@ -27,8 +28,29 @@ pub struct Decoded {
     pub error: Option<Box<Malformed>>,
 }
 
-/// JSON and its type.
-type Part = (Vec<u8>, Option<Rc<Declared>>);
+/// A key or value without its framing.
+struct Part {
+    bytes: Vec<u8>,
+    schema: Option<Rc<Declared>>,
+    /// Whether it is a typed record instead of JSON.
+    is_record: bool,
+}
+
+impl Part {
+    fn is_null(&self) -> bool {
+        self.is_record && Item::new(&self.bytes).tag == Tag::Null
+    }
+
+    /// Expressions and dead letters have keys as JSON. That of a tombstone is loaded, so it needs its exact type.
+    fn into_key(self, is_tombstone: bool) -> Option<(Vec<u8>, Option<Rc<Declared>>)> {
+        if !self.is_record {
+            return serde_json::from_slice::<IgnoredAny>(&self.bytes).is_ok().then_some((self.bytes, self.schema));
+        }
+        let key = Item::new(&self.bytes);
+        let schema = if is_tombstone { Some(Rc::new(key.declared())) } else { self.schema };
+        Some((key.to_json().ok()?.into_owned().into_bytes(), schema))
+    }
+}
 
 /// Data and its schema.
 type Framed<'a> = (SchemaId, &'a [u8]);
@@ -43,6 +65,7 @@ pub struct Decoder {
     reads_keys: bool,
     /// That of the last message, which the next one probably shares.
     layout: Rc<Layout>,
+    json_layout: Layout,
 }
 
 impl Decoder {
@@ -57,6 +80,7 @@ impl Decoder {
                 .filter_map(|name| options.json(name))
                 .any(|sql| sql.to_string().to_lowercase().contains("_key")),
             layout: Rc::new(layout.clone()),
+            json_layout: layout.clone(),
         })
     }
 
@@ -72,16 +96,21 @@ impl Decoder {
 
     fn decode_framed(&mut self, record: &Record) -> Result<Decoded, Trouble> {
         let value = record.value.map(|value| self.part(unframe(record, VALUE_HEADER, value))).transpose()?;
-        let (key, key_schema) = self.key(record)?.unzip();
+        let is_tombstone = value.as_ref().is_none_or(|value| value.as_ref().is_ok_and(Part::is_null));
+        let (key, key_schema) = self.key(record)?.and_then(|key| key.into_key(is_tombstone)).unzip();
         let key = key.map(|json| serde_json::from_slice::<String>(&json).map_or(json, String::into_bytes));
-        let (value, schema) = match value.transpose() {
-            Ok(value) => value.unzip(),
+        let (value, schema, is_record) = match value.transpose() {
+            Ok(Some(Part { bytes, schema, is_record })) => (Some(bytes), schema, is_record),
+            Ok(None) => (None, None, false),
             Err(error) => return Ok(Decoded { key, error: Some(Box::new(error)), ..Decoded::default() }),
         };
-        let (schema, key_schema) = (schema.flatten(), key_schema.flatten());
-        if self.layout.schema != schema || self.layout.key_schema != key_schema {
-            let layout = Rc::make_mut(&mut self.layout);
-            (layout.schema, layout.key_schema) = (schema, key_schema);
+        let key_schema = key_schema.flatten();
+        let last = &self.layout;
+        if last.schema != schema || last.key_schema != key_schema || last.has_records() != is_record {
+            let layout = self.json_layout.clone();
+            let mut layout = if is_record { layout.of_records(schema) } else { layout.with_schema(schema) };
+            layout.key_schema = key_schema;
+            self.layout = Rc::new(layout);
         }
         Ok(Decoded { key, value, layout: Some(self.layout.clone()), error: None })
     }
@@ -93,7 +122,7 @@ impl Decoder {
             return Ok(None);
         }
         match self.part(framed) {
-            Ok(key) => Ok(key.ok().filter(|(json, _)| serde_json::from_slice::<IgnoredAny>(json).is_ok())),
+            Ok(key) => Ok(key.ok()),
             Err(trouble) if self.reads_keys || record.value.is_none() => Err(trouble),
             Err(_) => Ok(None),
         }
@@ -105,10 +134,13 @@ impl Decoder {
                 "invalid Avro message: no valid schema ID in its prefix or headers".into(),
             )));
         };
-        let Some(registry) = &mut self.registry else { return Ok(Ok((data.into(), None))) };
+        let json = |schema| Part { bytes: data.into(), schema, is_record: false };
+        let Some(registry) = &mut self.registry else { return Ok(Ok(json(None))) };
         Ok(registry.schema(id)?.and_then(|schema| match schema {
-            Schema::Avro(schema) => Ok((schema.to_json(data)?, Some(schema.declared.clone()))),
-            Schema::Json(declared) => Ok((data.into(), Some(declared.clone()))),
+            Schema::Avro(schema) => {
+                Ok(Part { bytes: schema.to_record(data)?, schema: Some(schema.declared.clone()), is_record: true })
+            }
+            Schema::Json(declared) => Ok(json(Some(declared.clone()))),
         }))
     }
 }

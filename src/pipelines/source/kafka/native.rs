@@ -1,9 +1,10 @@
 //! Safe wrappers for what the `rdkafka` crate does not expose: the partition and offset of errors, leader epochs, topic
-//! IDs and cached watermarks.
+//! IDs, cached watermarks, and requests that must not block.
 
 use rdkafka::bindings as sys;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::RDKafkaErrorCode;
+use rdkafka::topic_partition_list::TopicPartitionList;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::marker::PhantomData;
 use std::ptr::{self, NonNull};
@@ -35,7 +36,11 @@ pub struct NativeConsumer {
 
 pub struct Event<'a>(Owned<sys::rd_kafka_event_t>, PhantomData<&'a NativeConsumer>);
 
+/// A request to write a group's offsets. It must be dropped before its consumer.
+pub struct PendingRequest(Owned<sys::rd_kafka_queue_t>);
+
 pub struct Record<'a> {
+    pub topic: &'a str,
     pub partition: i32,
     pub offset: i64,
     /// -1 if unknown.
@@ -48,11 +53,11 @@ pub struct Record<'a> {
 
 pub enum EventData<'a> {
     Record(Record<'a>),
-    /// Includes reaching the end of a partition. `at` is the partition and offset, unless the whole client is affected.
+    /// Includes reaching the end of a partition. `at` is the topic, partition and offset, unless the whole client is affected.
     Error {
         code: RDKafkaErrorCode,
         message: String,
-        at: Option<(i32, i64)>,
+        at: Option<(String, i32, i64)>,
     },
     ConnectionFailure(String),
     /// As JSON.
@@ -106,6 +111,45 @@ impl NativeConsumer {
         })
     }
 
+    /// Moves the only partition of a list to its offset, once the leader has confirmed that its log has not been
+    /// truncated below it since `epoch`. Prefetched messages are discarded. False if the partition is not being fetched.
+    pub fn seek_with_epoch(&self, position: TopicPartitionList, epoch: i32, timeout: Duration) -> bool {
+        if position.count() != 1 {
+            return false;
+        }
+        // SAFETY: the client is alive. The list is owned here and has one element, in which the call leaves its result.
+        unsafe {
+            let element = (*position.ptr()).elems;
+            sys::rd_kafka_topic_partition_set_leader_epoch(element, epoch);
+            let error =
+                sys::rd_kafka_seek_partitions(self.consumer.client().native_ptr(), position.ptr(), millis(timeout));
+            Owned::new(error, sys::rd_kafka_error_destroy).is_none() && is_ok((*element).err)
+        }
+    }
+
+    /// Starts to write a group's offsets.
+    pub fn write_offsets(
+        &self,
+        group: &CStr,
+        offsets: &TopicPartitionList,
+        timeout: Duration,
+    ) -> Option<PendingRequest> {
+        let client = self.consumer.client().native_ptr();
+        let mut error = [0 as c_char; 128];
+        // SAFETY: each object is created here and outlives the calls that use it. The request copies its arguments and
+        // holds its own reference to the queue.
+        unsafe {
+            let queue = Owned::new(sys::rd_kafka_queue_new(client), sys::rd_kafka_queue_destroy)?;
+            let request = sys::rd_kafka_AlterConsumerGroupOffsets_new(group.as_ptr(), offsets.ptr());
+            let mut request = Owned::new(request, sys::rd_kafka_AlterConsumerGroupOffsets_destroy)?;
+            let options = sys::rd_kafka_AdminOptions_new(client, sys::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_ANY);
+            let options = Owned::new(options, sys::rd_kafka_AdminOptions_destroy)?;
+            sys::rd_kafka_AdminOptions_set_request_timeout(options.0, millis(timeout), error.as_mut_ptr(), error.len());
+            sys::rd_kafka_AlterConsumerGroupOffsets(client, &raw mut request.0, 1, options.0, queue.0);
+            Some(PendingRequest(queue))
+        }
+    }
+
     /// From the last fetch response.
     pub fn high_watermark(&self, topic: &CStr, partition: i32) -> Option<i64> {
         let (client, mut low, mut high) = (self.consumer.client().native_ptr(), -1, -1);
@@ -147,6 +191,31 @@ impl NativeConsumer {
     }
 }
 
+impl PendingRequest {
+    /// `None` until the request has ended.
+    pub fn poll(&self) -> Option<Result<(), RDKafkaErrorCode>> {
+        // SAFETY: the queue is alive, and passes on the ownership of the event. The result belongs to the event, each
+        // pointer in it is checked, and its arrays are read within their counts.
+        let code = unsafe {
+            let event = Owned::new(sys::rd_kafka_queue_poll(self.0.0, 0), sys::rd_kafka_event_destroy)?;
+            let mut code = sys::rd_kafka_event_error(event.0);
+            let result = sys::rd_kafka_event_AlterConsumerGroupOffsets_result(event.0);
+            if is_ok(code) && !result.is_null() {
+                let mut count = 0;
+                let groups = sys::rd_kafka_AlterConsumerGroupOffsets_result_groups(result, &raw mut count);
+                if count > 0
+                    && let Some(list) = sys::rd_kafka_group_result_partitions(*groups).as_ref()
+                {
+                    let mut codes = (0..list.cnt as usize).map(|index| (*list.elems.add(index)).err);
+                    code = codes.find(|code| !is_ok(*code)).unwrap_or(code);
+                }
+            }
+            code
+        };
+        Some(if is_ok(code) { Ok(()) } else { Err(code.into()) })
+    }
+}
+
 impl Event<'_> {
     /// A record is returned only once.
     pub fn data(&mut self) -> EventData<'_> {
@@ -165,8 +234,13 @@ impl Event<'_> {
                     let Some(message) = pointer.as_ref() else { return EventData::Other };
                     let (code, partition, offset) =
                         (RDKafkaErrorCode::from(message.err), message.partition, message.offset);
+                    let topic = match message.rkt.is_null() {
+                        true => "",
+                        false => CStr::from_ptr(sys::rd_kafka_topic_name(message.rkt)).to_str().unwrap_or_default(),
+                    };
                     if code != RDKafkaErrorCode::NoError {
-                        return EventData::Error { code, message: code.to_string(), at: Some((partition, offset)) };
+                        let at = Some((topic.into(), partition, offset));
+                        return EventData::Error { code, message: code.to_string(), at };
                     }
                     let (mut list, mut headers) = (ptr::null_mut(), Vec::new());
                     if is_ok(sys::rd_kafka_message_headers(pointer, &raw mut list)) {
@@ -182,6 +256,7 @@ impl Event<'_> {
                         }
                     }
                     EventData::Record(Record {
+                        topic,
                         headers,
                         partition,
                         offset,
@@ -198,7 +273,7 @@ impl Event<'_> {
                     EventData::Error {
                         code: sys::rd_kafka_event_error(event).into(),
                         message: text(sys::rd_kafka_event_error_string(event)),
-                        at: at.map(|at| ((*at.0).partition, (*at.0).offset)),
+                        at: at.map(|at| (text((*at.0).topic), (*at.0).partition, (*at.0).offset)),
                     }
                 }
                 sys::RD_KAFKA_EVENT_LOG => {

@@ -1,18 +1,23 @@
 //! The state of one partition, and the checks that its offsets still mean the same messages.
 //!
 //! A checkpoint records the topic ID, and the offset, hash and leader epoch of the last message. After each assignment
-//! that message is fetched again and compared, which also works with brokers that have no topic IDs.
+//! that message is fetched again and compared, which also works with brokers that have no topic IDs. If it is gone, the
+//! leader is asked where that epoch ends (KIP-320), since only that tells compaction or retention from a truncation.
 
 use super::client::{self, Client};
 use super::native::Record;
 use crate::pipelines::source::{Checkpoint, Seek, Trouble};
 use rdkafka::Offset;
 use rdkafka::error::RDKafkaErrorCode;
+use std::cmp::Ordering;
 use std::fmt;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::xxh3_64;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+/// After this long without the leader's answer, the status names the partition.
+const VALIDATION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Stored as `hash:offset:epoch:topic ID:loaded epoch`, where each part may be empty. Version 0.2 stored only the hash.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -68,17 +73,37 @@ enum State {
     Ready,
     Reading,
     OutOfRange,
-    /// Another message, of this leader epoch, has the offset of the last one that was read.
+    /// A message of this leader epoch shows that the log before the checkpoint is not the one that was read.
     Diverged(i32),
     /// Until the given time, or until the pipeline restarts.
     Suspended(Option<Instant>),
 }
 
+/// Whether the log still contains the last message that was read, or has lost it for a harmless reason.
+#[derive(Default, Clone, Copy, PartialEq, Eq)]
+enum Continuity {
+    #[default]
+    Confirmed,
+    /// Nothing has been fetched since the assignment.
+    Unknown,
+    /// The fetched messages do not tell, and are ignored until the leader has been asked.
+    Doubtful,
+    /// The leader has been asked about the log before this offset, at this time. Any message confirms it.
+    Asked(i64, Instant),
+}
+
+#[derive(Default, Clone)]
+pub struct PartitionId {
+    pub topic: Rc<str>,
+    pub number: i32,
+}
+
 #[derive(Default)]
 pub struct Partition {
     pub name: String,
-    number: i32,
+    pub id: PartitionId,
     state: State,
+    continuity: Continuity,
     /// The mark at the last assignment.
     mark: Mark,
     /// The checkpoint once everything delivered is committed. `None` until a seek to either end is resolved.
@@ -97,8 +122,8 @@ pub struct Partition {
 }
 
 impl Partition {
-    pub fn new(topic: &str, number: i32) -> Self {
-        Self { name: format!("{topic}/{number}"), number, ..Self::default() }
+    pub fn new(id: PartitionId) -> Self {
+        Self { name: format!("{}/{}", id.topic, id.number), id, ..Self::default() }
     }
 
     pub fn is_ready(&self) -> bool {
@@ -109,10 +134,13 @@ impl Partition {
         matches!(self.state, State::Reading)
     }
 
-    /// Messages known to exist that have not been delivered.
-    pub fn backlog(&self, client: &Client) -> i64 {
-        let range = self.position.zip(client.cached_high_watermark(self.number)).filter(|_| self.is_reading());
-        range.map_or(0, |(position, end)| end - position)
+    pub fn reading_position(&self) -> Option<i64> {
+        self.position.filter(|_| self.is_reading())
+    }
+
+    /// Whether its offsets have turned out invalid, for which a recreated topic may be the cause.
+    pub fn is_lost(&self) -> bool {
+        matches!(self.state, State::OutOfRange | State::Diverged(_))
     }
 
     /// Discards what was learned since the last checkpoint.
@@ -141,6 +169,7 @@ impl Partition {
             State::Reading if self.position.is_some_and(|position| position != known.position) => {
                 self.state = State::Ready
             }
+            State::Reading => self.verify(client),
             _ => {}
         }
         self.next_checkpoint(known, client, topic_id, skip).unwrap_or_else(|trouble| {
@@ -148,6 +177,25 @@ impl Partition {
             self.suspend(trouble, retries);
             None
         })
+    }
+
+    /// Asks the leader if the fetched messages leave a doubt.
+    fn verify(&mut self, client: &Client) {
+        let (Some(last), Some(epoch)) = (self.mark.offset, self.mark.epoch) else { return };
+        let unverified = || Trouble::waiting(format!("could not verify the offsets of partition {}", self.name));
+        match self.continuity {
+            Continuity::Doubtful => {
+                // Once retention has removed all of an epoch, the leader reports the start of the log as its end.
+                let offset = (last + 1).max(self.low_watermark);
+                self.continuity = Continuity::Asked(offset, Instant::now());
+                if !client.validate(&self.id, offset, epoch) {
+                    self.suspend(unverified(), true);
+                }
+            }
+            // librdkafka repeats the request without reporting its errors.
+            Continuity::Asked(_, since) if since.elapsed() >= VALIDATION_TIMEOUT => self.trouble = Some(unverified()),
+            _ => {}
+        }
     }
 
     fn next_checkpoint(
@@ -165,8 +213,8 @@ impl Partition {
         let (cause, loaded_epoch) = match (known.request(), &self.state) {
             (Some(Seek::Position(position)), _) => return Ok(Some(fresh.at(position.max(0)))),
             (Some(Seek::Timestamp(millis)), _) => {
-                let end = client.watermarks(self.number)?.1;
-                return Ok(Some(fresh.at(client.offset_for_time(self.number, millis)?.unwrap_or(end))));
+                let end = client.watermarks(&self.id)?.1;
+                return Ok(Some(fresh.at(client.offset_for_time(&self.id, millis)?.unwrap_or(end))));
             }
             (Some(Seek::Earliest | Seek::Latest), State::OutOfRange) => {
                 return Err(Trouble::waiting(format!("could not get the offsets of partition {}", self.name)));
@@ -175,13 +223,20 @@ impl Partition {
             _ if is_same_topic == Some(false) => recreated,
             (_, State::Diverged(epoch)) if may_be_truncated && Some(*epoch) > mark.epoch => truncated,
             (_, State::Diverged(_)) => recreated,
-            (_, State::OutOfRange) => match client.watermarks(self.number)? {
+            (_, State::OutOfRange) => match client.watermarks(&self.id)? {
                 (low, _) if position < low => ("messages were deleted before they were read", None),
                 (_, high) if position > high && may_be_truncated => truncated,
                 (_, high) if position > high && mark.hash.is_some() => recreated,
                 (_, high) if position > high => {
                     let name = &self.name;
                     return Err(Trouble::waiting(format!("partition {name} ends at offset {high}, before {position}")));
+                }
+                (low, _) if matches!(self.continuity, Continuity::Asked(offset, _) if offset >= low) => {
+                    if may_be_truncated {
+                        truncated
+                    } else {
+                        recreated
+                    }
                 }
                 (low, _) => {
                     (self.state, self.low_watermark) = (State::Ready, low);
@@ -200,7 +255,7 @@ impl Partition {
                 self.name
             )));
         }
-        let low = client.watermarks(self.number)?.0;
+        let low = client.watermarks(&self.id)?.0;
         self.rewind();
         Ok(Some(Mark { loaded_epoch, ..fresh }.at(low)))
     }
@@ -217,12 +272,17 @@ impl Partition {
         }
         (self.state, self.reached, self.skips_next) = (State::Reading, 0, known.request() == Some(Seek::Skip));
         (self.mark, self.position) = (Mark::default(), None);
+        self.continuity = Continuity::Confirmed;
         Some(match known.request() {
             Some(Seek::Earliest) => Offset::Beginning,
             Some(Seek::Latest) => Offset::End,
             _ => {
                 (self.mark, self.position) = (Mark::of(known), Some(known.position));
-                Offset::Offset(self.mark.offset.filter(|last| *last >= self.low_watermark).unwrap_or(known.position))
+                if self.mark.offset.is_some_and(|last| last < known.position) && self.mark.epoch.is_some() {
+                    self.continuity = Continuity::Unknown;
+                }
+                let start = self.mark.offset.map_or(known.position, |last| last.max(self.low_watermark));
+                Offset::Offset(start.min(known.position))
             }
         })
     }
@@ -234,16 +294,32 @@ impl Partition {
     /// Whether a fetched record is new and must be delivered.
     #[inline]
     pub fn accepts(&mut self, record: &Record) -> bool {
-        if !self.is_reading() {
+        if !self.is_reading() || self.continuity == Continuity::Doubtful {
             return false;
         }
-        if record.offset >= self.resolve(record.offset) {
-            return self.mark.loaded_epoch.is_none_or(|loaded| record.epoch > loaded);
+        let is_new = record.offset >= self.resolve(record.offset);
+        if !is_new || self.continuity != Continuity::Confirmed {
+            self.compare(record, is_new);
         }
-        if self.mark.offset == Some(record.offset) && self.mark.hash != Some(hash(record)) {
+        is_new
+            && self.is_reading()
+            && self.continuity == Continuity::Confirmed
+            && self.mark.loaded_epoch.is_none_or(|loaded| record.epoch > loaded)
+    }
+
+    /// Checks a record against the mark. Epochs never decrease within a log, and only one leader writes in each.
+    fn compare(&mut self, record: &Record, is_new: bool) {
+        let Some(last) = self.mark.offset.filter(|last| record.offset >= *last) else { return };
+        let epochs = self.mark.epoch.filter(|_| record.epoch >= 0).map(|marked| record.epoch.cmp(&marked));
+        // Between the last message and the checkpoint, there were only transaction markers and aborted messages.
+        let is_unexpected = if record.offset == last { self.mark.hash != Some(hash(record)) } else { !is_new };
+        if is_unexpected || epochs == Some(Ordering::Less) {
             self.state = State::Diverged(record.epoch);
+        } else if self.continuity == Continuity::Unknown && epochs == Some(Ordering::Greater) {
+            self.continuity = Continuity::Doubtful;
+        } else {
+            self.continuity = Continuity::Confirmed;
         }
-        false
     }
 
     pub fn delivered(&mut self, offset: i64) {
@@ -254,7 +330,11 @@ impl Partition {
         use RDKafkaErrorCode::{AutoOffsetReset, LogTruncation, OffsetOutOfRange, PartitionEOF};
         match code {
             _ if !self.is_reading() => {}
+            PartitionEOF if matches!(self.continuity, Continuity::Unknown | Continuity::Doubtful) => {
+                self.continuity = Continuity::Doubtful;
+            }
             PartitionEOF => {
+                self.continuity = Continuity::Confirmed;
                 self.resolve(offset);
                 (self.reached, self.trouble, self.mark.loaded_epoch) = (offset, None, None);
             }
