@@ -150,6 +150,12 @@ impl Blocks {
     }
 }
 
+/// The JSON of the schema in a file's header.
+pub fn embedded_schema(content: &Content, budget: Budget) -> io::Result<Bytes> {
+    let mut input = Input { stream: BufReader::new(content.stream(4)?), budget };
+    Ok(input.metadata()?.0)
+}
+
 pub struct AvroFile {
     blocks: Blocks,
     schema: AvroSchema,

@@ -5,10 +5,11 @@ use super::options::Options;
 use super::{Encoding, Fields, Frame, Malformed, line_end};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
+use std::collections::HashMap;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// The header is among this many records; a title and notes may precede it.
-const HEADER_SEARCH_RECORDS: usize = 20;
+pub const HEADER_SEARCH_RECORDS: usize = 20;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Csv {
@@ -143,6 +144,9 @@ impl Csv {
             }
             let padded = names.len() > 1
                 && line.split(char::from(self.dialect.delimiter)).skip(1).all(|cell| cell.starts_with(' '));
+            let is_wanted = |alias: &str| !fields.matches(alias).is_empty();
+            let aliased = distinct_names(&names).into_iter().zip(names);
+            let names = aliased.map(|(alias, name)| if is_wanted(&alias) { alias } else { name }).collect();
             let csv = Self { names, padded, ..self.clone() };
             let candidate = Candidate { csv, end: from * unit, filled, known, error };
             if candidate.can_follow(&above) {
@@ -155,4 +159,18 @@ impl Csv {
         }
         candidates
     }
+}
+
+/// The names by which paths reach all fields of a header: `#3` if the third has none, and `a#2` for the second `a`.
+pub fn distinct_names(names: &[String]) -> Vec<String> {
+    let mut counts = HashMap::new();
+    let distinct = |(name, position): (&String, usize)| {
+        let count = counts.entry(name.clone()).and_modify(|count| *count += 1).or_insert(1_usize);
+        match *count {
+            _ if name.is_empty() => format!("#{position}"),
+            1 => name.clone(),
+            count => format!("{name}#{count}"),
+        }
+    };
+    names.iter().zip(1..).map(distinct).collect()
 }

@@ -29,6 +29,8 @@ pub struct Layout {
     has_records: bool,
     /// Whether a field without a column is an error.
     pub(crate) strict: bool,
+    /// Option `exact`.
+    pub(crate) is_exact: bool,
     /// The type of JSON messages. For typed records, what their values have in common.
     pub schema: Option<Rc<Declared>>,
     /// The type of Kafka keys.
@@ -69,6 +71,7 @@ impl Layout {
             syntax: Syntax::Json { lines: false },
             has_records: false,
             strict,
+            is_exact: false,
             schema: None,
             key_schema: None,
             constants: None,
@@ -125,7 +128,8 @@ impl Layout {
     fn from_options(format: Format, options: &Options) -> Self {
         let strict = options.text("extra_fields").map_or(format == Format::Csv, |choice| choice == "error");
         let declared = options.text("encoding").map(Encoding::named);
-        Self { encoding: declared.clone().unwrap_or(Encoding::Utf8), declared, ..Self::json(strict) }
+        let is_exact = options.flag("exact") == Some(true);
+        Self { encoding: declared.clone().unwrap_or(Encoding::Utf8), declared, is_exact, ..Self::json(strict) }
     }
 
     fn with_csv(self, csv: Csv, fields: &Fields) -> Result<Self, String> {
@@ -226,7 +230,7 @@ pub(crate) fn missing_header(head: &[u8]) -> String {
     )
 }
 
-fn binary_format(head: &[u8]) -> Option<&'static str> {
+pub(crate) fn binary_format(head: &[u8]) -> Option<&'static str> {
     const SIGNATURES: [(&[u8], &str); 9] = [
         (b"PK\x03\x04", "a ZIP archive or a workbook"),
         (b"\xd0\xcf\x11\xe0", "an Excel workbook"),

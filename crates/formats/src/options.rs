@@ -180,7 +180,12 @@ const KAFKA: &[Spec] = &[
 const KEY_FORMATS: Kind = Kind::Word(&["auto", "raw"]);
 const FIELDS: Kind = Kind::Word(&["ignore", "error"]);
 const DATES: Kind = Kind::Word(&["dmy", "mdy", "ymd"]);
-const JSON: &[Spec] = &[option("extra_fields", FIELDS), option("dates", DATES), option("encoding", Kind::Text)];
+const JSON: &[Spec] = &[
+    option("extra_fields", FIELDS),
+    option("dates", DATES),
+    option("encoding", Kind::Text),
+    option("exact", Kind::Flag),
+];
 
 const TYPED_FILES: &[Spec] = &[option("extra_fields", FIELDS), option("dates", DATES)];
 
@@ -211,6 +216,7 @@ const CSV: &[Spec] = &[
     option("decimal", Kind::Word(&[".", ","])),
     option("dates", DATES),
     option("encoding", Kind::Text),
+    option("exact", Kind::Flag),
 ];
 
 /// Options of every pipeline: how messages become rows, and how rows are written.

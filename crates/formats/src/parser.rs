@@ -109,6 +109,8 @@ pub struct Parser {
     /// The unread fields of the current layout.
     unread: Option<Rc<Unread>>,
     unmatched: Unmatched,
+    /// Option `exact` of the current layout.
+    is_exact: bool,
 }
 
 impl Parser {
@@ -124,6 +126,7 @@ impl Parser {
 
     #[inline]
     fn bind_layout(&mut self, layout: &Layout) {
+        self.is_exact = layout.is_exact;
         if layout.constants.as_ref() != self.constants.as_ref().map(|bound| &bound.0) {
             self.constants = layout.constants.clone().map(|constants| {
                 let indexes = self.fields.best_matches(constants.iter().map(|constant| constant.0.as_str()));
@@ -501,6 +504,8 @@ impl<'a> Row<'a> {
         let mut text = if is_standard { text } else { self.standardize(field, text)? };
         if !is_converted && let Some(converted) = converter.convert_text(&text)? {
             text = converted.into();
+        } else if self.parser.is_exact {
+            crate::exact::check(&text, &converter.column)?;
         }
         match text {
             Cow::Borrowed(text) => Ok(Value::Text(text)),
