@@ -139,3 +139,13 @@ BEGIN ATOMIC
     ORDER BY 1, 2;
 END;
 COMMENT ON FUNCTION orochi.pipeline_unmatched(bigint) IS 'fields of a pipeline that match no column, and columns that have received no value';
+
+CREATE FUNCTION orochi.infer_table(table_name text, location text, options jsonb DEFAULT '{}')
+    RETURNS TABLE (definition text, source_type text, format text, pipeline_options jsonb)
+    LANGUAGE c STRICT AS 'MODULE_PATHNAME', 'infer_table_wrapper';
+COMMENT ON FUNCTION orochi.infer_table(text, text, jsonb) IS 'the CREATE TABLE statement and the pipeline options for the data files at a location';
+
+CREATE FUNCTION orochi.create_table_from(table_name text, location text, options jsonb DEFAULT '{}', pipeline text DEFAULT NULL)
+    RETURNS TABLE (rows bigint, pipeline_id bigint)
+    LANGUAGE c AS 'MODULE_PATHNAME', 'create_table_from_wrapper';
+COMMENT ON FUNCTION orochi.create_table_from(text, text, jsonb, text) IS 'creates a table for the data files at a location, and loads them or starts a pipeline';

@@ -11,6 +11,7 @@ mod execution;
 mod functions;
 mod hooks;
 mod hypertable;
+mod import;
 mod jobs;
 mod mirror;
 mod monitor;

@@ -29,7 +29,7 @@ use crate::pg::pg_sys::{
 };
 use crate::pg::server::{extension_script, owner_code};
 use crate::pg::transaction::state;
-use crate::{ann, clients, columnar, columnstore, parquet, timescale, workers};
+use crate::{ann, clients, columnar, columnstore, import, parquet, timescale, workers};
 use pgrx::pg_guard;
 
 #[pg_guard]
@@ -374,9 +374,10 @@ impl Call {
                 return;
             }
             guard::names::translated(|| {
-                if let Ok(rows) =
-                    u64::try_from(copy_parquet(Statement::new(node, self.text, self.environment), &statement.planned()))
-                {
+                if let Ok(rows) = u64::try_from(copy_data_files(
+                    Statement::new(node, self.text, self.environment),
+                    &statement.planned(),
+                )) {
                     return report_copied(self.completion, rows);
                 }
                 // A confined operation loads plain tables, and parallel workers would not be confined.
@@ -506,22 +507,24 @@ unsafe fn report_copied(completion: *mut QueryCompletion, rows: u64) {
     }
 }
 
-/// The number of rows, or -1 if the format is not Parquet.
+/// The number of rows, or -1 unless the format is Parquet or JSON, or the input is in S3.
 #[pg_guard]
-extern "C-unwind" fn copy_parquet(statement: Statement, planned: &PlannedStmt) -> i64 {
-    if !parquet::is_requested(&statement) {
+extern "C-unwind" fn copy_data_files(statement: Statement, planned: &PlannedStmt) -> i64 {
+    let is_parquet = parquet::is_requested(&statement);
+    if !is_parquet && !import::copy::is_requested(&statement) {
         return -1;
     }
-    let refuse = |why: &str, hint| {
-        Err(OrochiError::Unsupported { what: format!("cannot use COPY with format parquet {why}"), hint })
-    };
+    let kind = if is_parquet { "with format parquet" } else { "from S3 or with format json" };
+    let refuse =
+        |why: &str, hint| Err(OrochiError::Unsupported { what: format!("cannot use COPY {kind} {why}"), hint });
     let rows = match statement.reads_into_table() {
         _ if owner_code::is_confined() => refuse("in a function that a table conversion or move calls", None),
         true if PREVIOUS.get().is_some_and(|it| it.process_utility.is_some() && it.checks_permissions) => refuse(
             "where an auditing library would not see it",
             Some("List orochi before that library in shared_preload_libraries."),
         ),
-        true => parquet::import(&statement),
+        true if is_parquet => parquet::import(&statement),
+        true => import::copy::import(&statement),
         false => parquet::export(&statement, planned),
     }
     .or_raise();

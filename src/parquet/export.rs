@@ -2,9 +2,9 @@
 
 use super::atomic_file::AtomicFile;
 use super::errors;
-use super::location::Location;
 use super::options::ExportOptions;
 use super::sys::shredder::Shredder;
+use crate::datasets::location::Location;
 use crate::objects::fault::{Fault, FaultExt};
 use crate::objects::settings;
 use crate::objects::upload::ObjectWriter;
@@ -13,6 +13,7 @@ use crate::pg::copy::program::Program;
 use crate::pg::copy::{OutputColumn, Progress, Query, Statement, client};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::PlannedStmt;
+use orochi_formats::options::Format;
 use orochi_formats::parquet_writer::Writer;
 use pgrx::PgSqlErrorCode::ERRCODE_DUPLICATE_COLUMN;
 use std::collections::HashSet;
@@ -22,7 +23,7 @@ const PROGRESS_ROWS: u64 = 256;
 
 /// Returns the number of rows.
 pub fn export(statement: &Statement, planned: &PlannedStmt) -> Result<u64, OrochiError> {
-    let (location, options) = (Location::of(statement)?, ExportOptions::of(statement)?);
+    let (location, options) = (Location::of(statement, Some(Format::Parquet))?, ExportOptions::of(statement)?);
     let query = Query::start(statement, planned)?;
     check_names(&query.columns)?;
     let mut shredder = Shredder::new(&query.columns, options.types)?;

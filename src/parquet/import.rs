@@ -1,11 +1,11 @@
 //! COPY FROM. Batches of datums take the place of lines in the COPY implementation of each kind of table.
 
 use super::errors;
-use super::input::Input;
-use super::location::Location;
 use super::options::{self, ImportOptions};
 use crate::cluster::executor::write;
 use crate::cluster::transport::copy_value;
+use crate::datasets::input::Input;
+use crate::datasets::location::Location;
 use crate::pg::copy::{BatchSource, Progress, Statement, TypedRows, binary_format};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::types::assignment_casts::AssignmentCasts;
@@ -16,12 +16,13 @@ use crate::pipelines::transform::column_type;
 use crate::{columnar, hypertable};
 use orochi_formats::dataset::partition_columns;
 use orochi_formats::datums::{Batch, Target, Value, split_error};
+use orochi_formats::options::Format;
 use orochi_formats::parquet_batches::{BatchReader, Column, Matching};
 use orochi_formats::typed::{ColumnType, Converter};
 
 /// Returns the number of rows.
 pub fn import(statement: &Statement) -> Result<u64, OrochiError> {
-    let (location, options) = (Location::of(statement)?, ImportOptions::of(statement)?);
+    let (location, options) = (Location::of(statement, Some(Format::Parquet))?, ImportOptions::of(statement)?);
     let open = statement.open_target();
     let table = open.rel();
     let needs_text = options.has_native || !Statement::can_load(table);
@@ -34,7 +35,7 @@ pub fn import(statement: &Statement) -> Result<u64, OrochiError> {
     if columns.is_empty() {
         return Err(errors::no_columns());
     }
-    let inputs = Input::list(&location, options.ignores_table_log)?.into_iter();
+    let inputs = Input::list(&location, Some(Format::Parquet), options.ignores_table_log)?.into_iter();
     let files = Files { inputs, columns, matching: options.matching, current: None, file_start: 0, rows: 0 };
     let _scope = (Progress::begin(statement, Some(table.oid())), ExactArrays::begin());
     if needs_text { load_text(statement, table, files) } else { Ok(load_datums(statement, table, files)) }

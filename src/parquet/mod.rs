@@ -4,13 +4,12 @@ mod atomic_file;
 mod errors;
 pub mod export;
 pub mod import;
-mod input;
-mod location;
 mod options;
 mod sys;
 
 pub use export::export;
 pub use import::import;
+pub use options::NATIVE as NATIVE_OPTIONS;
 
 use crate::pg::copy::Statement;
 

@@ -6,6 +6,7 @@
 //! - [`remote`] and [`dead_letter_view`] reach the pipelines of other nodes.
 //! - [`stream`] takes batches of messages from a [`source`], and [`replay`] takes them from the dead letters.
 //! - [`load`] commits a batch: [`orochi_formats`] parses it, [`transform`] computes typed rows, and [`write`] stores them.
+//! - [`load_once`] does the same for a list of files, in the caller's transaction.
 //! - [`change_state`] holds the order of a change stream, and [`warnings`] what may make its target differ from the source.
 //! - [`coverage`] reports fields without a column, and columns without a value.
 
@@ -18,6 +19,7 @@ mod dump;
 mod dump_state;
 mod health;
 mod load;
+pub mod load_once;
 mod message;
 mod operations;
 mod out_of_memory;

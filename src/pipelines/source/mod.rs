@@ -8,6 +8,7 @@ mod cursor;
 mod files;
 mod kafka;
 mod s3;
+mod whole_file;
 
 pub use batch::{Batch, Origin, Payload};
 pub use checkpoint::{Checkpoint, Checkpoints, Seek};
@@ -16,6 +17,7 @@ use orochi_formats::dataset::ManagedTable;
 use orochi_formats::options::{Format, Options, SourceType};
 use std::rc::Rc;
 use std::time::Duration;
+pub use whole_file::WholeFile;
 
 /// What a source needs to know about its pipeline.
 pub struct Context {

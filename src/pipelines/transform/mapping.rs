@@ -254,7 +254,7 @@ fn converter(config: &Config, name: &str, kind: Type) -> Converter {
     if keeps_notation { converter } else { converter.with_casts(AssignmentCasts::of_session()) }
 }
 
-fn field_kind(kind: Type) -> Kind {
+pub fn field_kind(kind: Type) -> Kind {
     let base = kind.base();
     match base.category() {
         _ if matches!(BuiltinType::of(base.oid), Some(BuiltinType::Json | BuiltinType::Jsonb)) => Kind::Json,

@@ -15,7 +15,7 @@ mod row;
 pub use column_type::column_type;
 pub use config::Config;
 pub use fidelity::note_array_bounds;
-pub use mapping::Mapping;
+pub use mapping::{Mapping, field_kind};
 pub use merge::load_order;
 
 use super::message::{INSUFFICIENT_PRIVILEGE, Input, LoadError, Outcome, Scope};

@@ -49,6 +49,13 @@ impl Statement {
         self.with_options(kept.chain([option(c"encoding", c"UTF8")]).collect())
     }
 
+    /// The same statement from STDIN, without the option `dropped`. `format` applies unless it names one.
+    pub fn as_stream_input(&self, dropped: &str, format: Option<&'static CStr>) -> Self {
+        let implied = format.filter(|_| self.option_nodes().all(|(name, _)| name != "format"));
+        let kept = self.option_nodes().filter(|(name, _)| name != dropped).map(|(_, option)| option);
+        self.with_options(kept.chain(implied.map(|format| option(c"format", format))).collect())
+    }
+
     /// Requires the role that gives access to the file or program.
     pub fn check_endpoint(&self) -> Result<(), OrochiError> {
         let (role, name, action) = match (self.endpoint(), self.get().is_from) {

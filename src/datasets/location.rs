@@ -1,9 +1,10 @@
-//! Where a COPY reads or writes, and whether the user may.
+//! Where a COPY or a load reads or writes, and whether the user may.
 
 use super::errors;
 use crate::objects::settings;
 use crate::pg::copy::{Endpoint, Statement};
 use crate::pg::error::OrochiError;
+use orochi_formats::options::Format;
 use pgrx::PgSqlErrorCode::{ERRCODE_INSUFFICIENT_PRIVILEGE, ERRCODE_INVALID_NAME};
 use std::ffi::CString;
 
@@ -18,26 +19,36 @@ pub enum Location {
 }
 
 impl Location {
-    pub fn of(statement: &Statement) -> Result<Self, OrochiError> {
+    pub fn of(statement: &Statement, format: Option<Format>) -> Result<Self, OrochiError> {
         statement.check_endpoint()?;
         let name = match statement.endpoint() {
             Endpoint::Client => return Ok(Self::Client),
             Endpoint::Program(command) => return Ok(Self::Program(command.into())),
             Endpoint::File(name) => name,
         };
-        let refuse = |sqlstate, why| {
-            errors::new(sqlstate, format!("cannot use path \"{}\" for COPY", name.to_string_lossy()), why, None)
-        };
+        let what = format!("cannot use path \"{}\" for COPY", name.to_string_lossy());
+        match name.to_str() {
+            Ok(path) => Self::parse(path, format, !statement.reads_into_table(), &what),
+            Err(_) => Err(errors::new(ERRCODE_INVALID_NAME, what, "it is not valid UTF-8", None)),
+        }
+    }
+
+    /// A path or URL. The caller checks privileges.
+    pub fn for_reading(path: &str) -> Result<Self, OrochiError> {
+        Self::parse(path, None, false, &format!("cannot use path \"{path}\""))
+    }
+
+    /// `what` is the message for a path that is refused.
+    fn parse(path: &str, format: Option<Format>, writes: bool, what: &str) -> Result<Self, OrochiError> {
+        let refuse = |sqlstate, why| errors::new(sqlstate, what.into(), why, None);
         let invalid = |why| refuse(ERRCODE_INVALID_NAME, why);
-        let (path, writes) =
-            (name.to_str().map_err(|_| invalid("it is not valid UTF-8"))?, !statement.reads_into_table());
         let (bucket, key) = match path.split_once("://") {
             _ if path.starts_with('/') => return Ok(Self::File(path.into())),
             Some(("s3" | "s3a", rest)) => rest.split_once('/').unwrap_or((rest, "")),
             Some(_) => return Err(invalid("only s3:// URLs are supported")),
             None if writes => return Err(invalid("a relative path is not allowed for COPY TO")),
             None => {
-                let path = std::path::absolute(path).map_err(|error| errors::read(path, error))?;
+                let path = std::path::absolute(path).map_err(|error| errors::read(format, path, error))?;
                 return Ok(Self::File(path.to_string_lossy().into_owned()));
             }
         };

@@ -1,9 +1,9 @@
-//! Finds and opens the files of a COPY FROM.
+//! Finds and opens the files of a COPY FROM or a load.
 
 use super::errors;
 use super::location::Location;
-use crate::datasets::object::Version;
-use crate::datasets::{local, s3};
+use super::object::Version;
+use super::{local, s3};
 use crate::objects::client::Objects;
 use crate::objects::fault::FaultExt;
 use crate::pg::check_for_interrupts;
@@ -25,61 +25,87 @@ use std::sync::Arc;
 pub struct Input {
     /// Empty for a stream.
     pub name: String,
+    /// `None` if it is unknown, or PostgreSQL's text or binary format.
+    format: Option<Format>,
     source: Source,
 }
 
+#[derive(Clone)]
 enum Source {
     Client,
     Program(CString),
     File(PathBuf),
-    Object(Arc<Version>),
+    Object { bucket: String, version: Arc<Version> },
+}
+
+impl Source {
+    fn object(bucket: &str, object: Object, format: Option<Format>) -> Self {
+        let version = Version::new(Objects::in_bucket(bucket), object, format.unwrap_or(Format::Csv));
+        Self::Object { bucket: bucket.into(), version: version.into() }
+    }
 }
 
 impl Input {
     /// In the order of their names.
-    pub fn list(location: &Location, ignores_table_log: bool) -> Result<Vec<Self>, OrochiError> {
+    pub fn list(
+        location: &Location,
+        format: Option<Format>,
+        ignores_table_log: bool,
+    ) -> Result<Vec<Self>, OrochiError> {
         let name = location.name();
         let mut inputs = match location {
-            Location::Client => return Ok(vec![Self { name, source: Source::Client }]),
-            Location::Program(command) => return Ok(vec![Self { name, source: Source::Program(command.clone()) }]),
-            Location::File(path) => list_files(path, ignores_table_log)?,
+            Location::Client => return Ok(vec![Self { name, format, source: Source::Client }]),
+            Location::Program(command) => {
+                return Ok(vec![Self { name, format, source: Source::Program(command.clone()) }]);
+            }
+            Location::File(path) => list_files(path, format, ignores_table_log)?,
             Location::S3 { bucket, key } => {
                 let objects = list_objects(bucket, key, ignores_table_log).map_err(|problem| match problem {
-                    s3::Problem::Store(fault) => fault.at(errors::could_not("read", &name)),
+                    s3::Problem::Store(fault) => fault.at(errors::could_not("read", format, &name)),
                     s3::Problem::Managed(table) => errors::managed(&table),
                 })?;
                 let input = |object: Object| Self {
                     name: format!("s3://{bucket}/{}", object.key),
-                    source: Source::Object(Version::new(Objects::in_bucket(bucket), object, Format::Parquet).into()),
+                    format,
+                    source: Source::object(bucket, object, format),
                 };
                 objects.into_iter().map(input).collect()
             }
         };
         inputs.sort_unstable_by(|a, b| a.name.cmp(&b.name));
-        if inputs.is_empty() { Err(errors::no_files(&name)) } else { Ok(inputs) }
+        if inputs.is_empty() { Err(errors::no_files(format, &name)) } else { Ok(inputs) }
     }
 
-    /// A stream is stored in a temporary file first, since its footer comes last.
+    /// The same file, with new buffers that suit the format.
+    pub fn with_format(&self, format: Option<Format>) -> Self {
+        let source = match &self.source {
+            Source::Object { bucket, version } => Source::object(bucket, version.object.clone(), format),
+            other => other.clone(),
+        };
+        Self { name: self.name.clone(), format, source }
+    }
+
+    /// A stream is stored in a temporary file first, since readers need random access.
     pub fn open(&self, columns: usize) -> Result<Arc<dyn Blob>, OrochiError> {
         Ok(match &self.source {
             Source::Client => Arc::new(Spool::fill(|write| client::receive(columns, write))?),
             Source::Program(command) => Arc::new(Spool::fill(|write| Program::read_all(command, write))?),
             Source::File(path) => Arc::new(LocalFile::open(path).map_err(|error| self.explain(error))?),
-            Source::Object(version) => version.clone(),
+            Source::Object { version, .. } => version.clone(),
         })
     }
 
     pub fn explain(&self, error: impl Into<Error>) -> OrochiError {
         match &self.source {
-            Source::Object(version) if let Some(fault) = version.fault.get() => {
-                fault.at(errors::could_not("read", &self.name))
+            Source::Object { version, .. } if let Some(fault) = version.fault.get() => {
+                fault.at(errors::could_not("read", self.format, &self.name))
             }
-            _ => errors::read(&self.name, error),
+            _ => errors::read(self.format, &self.name, error),
         }
     }
 }
 
-fn list_files(path: &str, ignores_table_log: bool) -> Result<Vec<Input>, OrochiError> {
+fn list_files(path: &str, format: Option<Format>, ignores_table_log: bool) -> Result<Vec<Input>, OrochiError> {
     let inspect = |path: &Path| {
         let metadata = path.metadata()?;
         Ok(metadata.is_file().then(|| ((metadata.dev(), metadata.ino()), path.is_symlink(), path.to_owned())))
@@ -88,13 +114,16 @@ fn list_files(path: &str, ignores_table_log: bool) -> Result<Vec<Input>, OrochiE
     // As in a pipeline, a file with several names is read once.
     files.sort_unstable();
     files.dedup_by_key(|file| file.0);
-    let input =
-        |(_, _, path): (_, _, PathBuf)| Input { name: path.to_string_lossy().into_owned(), source: Source::File(path) };
+    let input = |(_, _, path): (_, _, PathBuf)| Input {
+        name: path.to_string_lossy().into_owned(),
+        format,
+        source: Source::File(path),
+    };
     Err(match problems.pop() {
         None => return Ok(files.into_iter().map(input).collect()),
-        Some(local::Problem::Missing { .. }) => errors::no_files(path),
+        Some(local::Problem::Missing { .. }) => errors::no_files(format, path),
         Some(local::Problem::Managed(table)) => errors::managed(&table),
-        Some(local::Problem::Unreadable { path, error }) => errors::read(&path.to_string_lossy(), error),
+        Some(local::Problem::Unreadable { path, error }) => errors::read(format, &path.to_string_lossy(), error),
         Some(special @ local::Problem::Special(_)) => OrochiError::WrongObject { what: special.to_string() },
     })
 }
