@@ -4,6 +4,8 @@
 
 A pipeline's time runs from the start of its worker to the commit of its last batch. Each figure is the best of several runs, and every
 run's rows are compared with COPY's. At full size, a ratio above its limit exits with 1.
+
+The last case is the time of type inference, relative to the rest of create_table_from(). --inference-mb runs only that, on a file of that size.
 """
 
 import argparse
@@ -58,6 +60,15 @@ def write_files(folder: Path, rows: int) -> None:
         pipelines.write(folder / name, "\n".join([*header, *content, ""]))
 
 
+def repeat_rows(source: Path, target: Path, megabytes: int) -> None:
+    header, body = source.read_bytes().split(b"\n", 1)
+    with target.open("wb") as output:
+        output.write(header + b"\n")
+        while output.tell() < megabytes * 1e6:
+            output.write(body)
+    target.chmod(0o644)
+
+
 def cpu_seconds(pid: str) -> float:
     return sum(int(task.read_text().split()[0]) for task in Path(f"/proc/{pid}/task").glob("*/schedstat")) / 1e9
 
@@ -75,17 +86,17 @@ class Bench:
             times.append(run())
         return min(times)
 
-    def copy(self, name: str) -> float:
-        """Also sets the checksum that the next pipelines must reproduce."""
+    def timed(self, statement: str, *parameters: str) -> float:
         def clock() -> float:
             return cpu_seconds(self.session.get_backend_pid()) if self.arguments.cpu else time.monotonic()
 
-        def run() -> float:
-            start = clock()
-            ok(self.session, "COPY t FROM %s (FORMAT csv, HEADER)", (str(self.folder / name),))
-            return clock() - start
+        start = clock()
+        ok(self.session, statement, parameters)
+        return clock() - start
 
-        seconds = self.best(run)
+    def copy(self, name: str) -> float:
+        """Also sets the checksum that the next pipelines must reproduce."""
+        seconds = self.best(lambda: self.timed("COPY t FROM %s (FORMAT csv, HEADER)", str(self.folder / name)))
         self.checksum = ok(self.session, CHECKSUM)
         return seconds
 
@@ -121,8 +132,22 @@ class Bench:
         consumer.close()
         return seconds
 
+    def inference(self, name: str) -> tuple[str, float, str, float, float, float]:
+        arguments = (str(self.folder / name), json.dumps({"using": "columnar" if self.arguments.target == "columnar" else "heap"}))
+
+        def create() -> float:
+            ok(self.session, "DROP TABLE t")
+            return self.timed("SELECT orochi.create_table_from('t', %s, %s)", *arguments)
+
+        seconds = self.best(lambda: self.timed("SELECT orochi.infer_table('t', %s, %s)", *arguments))
+        return "CSV, type inference", seconds, "load", self.best(create) - seconds, 0.05, 0.1
+
     def cases(self) -> Iterator[tuple[str, float, str, float, float, float]]:
         """Name and time of each case and of its baseline, with the target and the limit for their ratio."""
+        if self.arguments.inference_mb:
+            repeat_rows(self.folder / "clean.csv", self.folder / "large.csv", self.arguments.inference_mb)
+            yield self.inference("large.csv")
+            return
         copy = self.copy("sparse.csv")
         yield "JSON, optional fields", self.file("sparse.json"), "COPY", copy, 1.5, 2.5
         copy = self.copy("clean.csv")
@@ -140,6 +165,7 @@ class Bench:
             yield "Kafka, JSON", self.pipeline("kafka", "json", brokers=broker.address, topic="rows"), name, baseline, 1.5, 2.5
         finally:
             broker.destroy()
+        yield self.inference("clean.csv")
 
 
 def main() -> None:
@@ -148,6 +174,7 @@ def main() -> None:
     parser.add_argument("--runs", type=int, default=settings.size(1, 3))
     parser.add_argument("--target", choices=TARGETS, default="heap")
     parser.add_argument("--cpu", action="store_true", help="compare the CPU time of the loading process instead, for a busy machine")
+    parser.add_argument("--inference-mb", type=int, help="measure only type inference, on a CSV file of this size")
     arguments = parser.parse_args()
     cluster = Cluster(scratch.installation(), size=3 if arguments.target == "distributed" else 1, config=CONFIG)
     missed = False
@@ -155,7 +182,7 @@ def main() -> None:
         bench = Bench(cluster.start(), arguments)
         write_files(bench.folder, arguments.rows)
         for name, seconds, baseline_name, baseline, target, limit in bench.cases():
-            print(f"{name:22} {seconds:7.3f} s   {baseline_name:9} {baseline:7.3f} s   {seconds / baseline:5.2f}x   target {target}, limit {limit}", flush=True)
+            print(f"{name:22} {seconds:7.3f} s   {baseline_name:9} {baseline:7.3f} s   {seconds / baseline:6.3f}x   target {target}, limit {limit}", flush=True)
             figures.record(name, seconds, baseline)
             missed |= seconds > limit * baseline
     finally:
