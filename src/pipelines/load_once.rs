@@ -20,6 +20,7 @@ use orochi_formats::reader::counts_rows;
 use std::ffi::CString;
 
 const SAMPLE_HINT: &str = "If the sample lacked such a value, set option \"sample_rows\" to \"all\", or choose the column's type with option \"types\". A pipeline would store the record as a dead letter.";
+const SCHEMA_HINT: &str = "Choose the column's type with option \"types\", or set option \"exact\" to false to allow rounding. A pipeline would store the record as a dead letter.";
 
 /// Returns the number of rows. The caller has checked the privilege to read the files.
 pub fn load_once(target: Oid, format: Format, options: Options, inputs: Vec<Input>) -> Result<u64, OrochiError> {
@@ -83,11 +84,12 @@ fn load_prefix(mapping: &Mapping, messages: &[message::Input]) -> Result<(usize,
 
 fn rejection(context: &Context, input: &Input, index: usize, error: &LoadError) -> OrochiError {
     let text = |text: String| encoding::message(text.as_bytes()).to_string_lossy().into_owned();
+    let hint = if counts_rows(context.format) { SCHEMA_HINT } else { SAMPLE_HINT };
     OrochiError::Reported(Box::new(Report {
         sqlstate: error.sqlstate.clone(),
         message: text(errors::could_not("load", Some(context.format), &input.name)),
         detail: Some(text(format!("Record {}: {error}.", index + 1))),
-        hint: (error.scope == Scope::Message && !counts_rows(context.format)).then(|| SAMPLE_HINT.into()),
+        hint: (error.scope == Scope::Message).then(|| hint.into()),
         ..Report::default()
     }))
 }

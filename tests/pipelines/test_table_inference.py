@@ -2,6 +2,7 @@
 
 import datetime
 import gzip
+import io
 import json
 from contextlib import closing
 from decimal import Decimal
@@ -210,6 +211,102 @@ def test_avro_keeps_its_types(db, folder, tools):
     create(db, "t", folder)
     assert columns(db, "t") == "user_id integer, price numeric(6,2), at timestamp with time zone, local timestamp without time zone, tags text[], extra jsonb"
     assert rows(db, "t") == ['(1,1.50,"2025-01-01 12:00:00+02","1970-01-01 00:00:01",{a},"{""k"": 2}")']
+
+
+def avro_file(tools, path, fields, record):
+    schema = {"type": "record", "name": "r", "fields": [{"name": name, "type": kind} for name, kind in fields.items()]}
+    output = io.BytesIO()
+    tools.avro.writer(output, schema, [record])
+    write(path, output.getvalue())
+
+
+def check_later_files(session, count, save, **options):
+    """`save` writes the first file, or a later one in which one column has another type and a value that does not fit."""
+    location = save(None)
+    create(session, "t", location, pipeline="p", **options)
+    wait_for(session, "SELECT count(*)::text FROM t", [("1",)])
+    for index in range(count):
+        save(index)
+    wait_for(session, "SELECT (count(*) + (SELECT count(*) FROM t))::text FROM orochi.pipeline_dead_letters", [(str(count + 1),)])
+    assert len(rows(session, "t")) == 1, rows(session, "t")
+    errors = ok(session, "SELECT error FROM orochi.pipeline_dead_letters")
+    assert all("would lose" in error or "has a fraction" in error for error, in errors), errors
+
+
+def test_a_later_parquet_file_is_never_truncated(db, folder):
+    day, local, instant = "date '2025-01-01'", "timestamp '2025-01-01 10:00'", "timestamptz '2025-01-01 00:00+00'"
+    changes = [("1::real", "0.1::float8"), ("1.5::numeric(6, 1)", "1.25::numeric(6, 2)"), (day, local), (day, instant), (local, instant),
+               ("time '10:00'", local), ("1", "1.5::numeric(6, 1)"), ("1", "1.5::float8"), ("1", "'007'::text"),
+               ("1::float8", "9007199254740993"), ("1::float8", "0.12345678901234567891::numeric(30, 20)"),
+               (f"ARRAY[{day}]", f"ARRAY[{local}]"), ("timestamp '0044-03-15 10:00 BC'", instant)]
+
+    def save(changed):
+        values = ", ".join(f"{pair[index == changed]} AS c{index}" for index, pair in enumerate(changes))
+        ok(db, f"COPY (SELECT {values}) TO '{folder}/{changed}.parquet'")
+        return folder
+
+    check_later_files(db, len(changes), save, types={"c0": "real", "c1": "numeric(6, 1)"})
+    ok(db, "SELECT orochi.replay_dead_letters(1)")
+    assert len(rows(db, "t")) == 1
+    ok(db, f"COPY (SELECT timestamp '2025-02-01' AS c2, 2::float8 AS c6, 3 AS c9) TO '{folder}/fits.parquet'")
+    wait_for(db, "SELECT c2 || ' ' || c6 FROM t WHERE c9 = 3", [("2025-02-01 2",)])
+
+
+def test_a_later_avro_file_is_never_truncated(db, folder, tools):
+    def logical(name, kind="long"):
+        return {"type": kind, "logicalType": name}
+
+    def connect(name):
+        return {"type": "long", "connect.name": f"io.debezium.time.{name}"}
+
+    day, local = (logical("date", "int"), 1), (logical("local-timestamp-micros"), 1)
+    changes = [(day, local), (local, (logical("timestamp-micros"), 1)), (local, (logical("local-timestamp-nanos"), 1)),
+               (("int", 1), (["null", "double"], 1.5)), (("double", 1.0), ("long", 2**53 + 1)),
+               (day, (connect("MicroTimestamp"), 1)), ((connect("MicroTimestamp"), 1), (connect("NanoTimestamp"), 1))]
+
+    def save(changed):
+        chosen = {f"c{index}": pair[index == changed] for index, pair in enumerate(changes)}
+        avro_file(tools, folder / f"{changed}.avro", {name: it[0] for name, it in chosen.items()}, {name: it[1] for name, it in chosen.items()})
+        return folder
+
+    check_later_files(db, len(changes), save)
+
+
+def test_exact_keeps_the_digits_of_a_float(db, folder):
+    ok(db, f"COPY (SELECT 0.1::float8 + 0.2::float8 AS a, timestamp '2025-01-01 10:00' AS b) TO '{folder}/a.parquet'")
+    create(db, "kept", folder, types={"a": "numeric"})
+    create(db, "rounded", folder, types={"a": "numeric", "b": "date"}, exact=False)
+    assert rows(db, "kept") + rows(db, "rounded") == ['(0.30000000000000004,"2025-01-01 10:00:00")', "(0.3,2025-01-01)"]
+    assert "its time of day" in refusal(db, folder, types={"b": "date"})
+
+
+def test_an_avro_schema_needs_only_its_layout(db, folder):
+    schema = b"""{"type": "record", "name": "a-b", "fields": [{"name": "x y", "type": "int"}, {"name": "d", "type": "float", "default": NaN},
+        {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis", "connect.name": "org.apache.kafka.connect.data.Timestamp"}}]}"""
+    length = bytes([len(schema) * 2 & 127 | 128, len(schema) * 2 >> 7])
+    marker = bytes(16)
+    create(db, "t", file(folder, b"Obj\x01\x02\x16avro.schema" + length + schema + b"\0" + marker + b"\x02\x0c\x02" + bytes(5) + marker))
+    assert columns(db, "t") == "x_y integer, d real, at timestamp with time zone"
+    assert rows(db, "(SELECT x_y, d, at = 'epoch' FROM t)") == ["(1,0,t)"]
+
+
+@pytest.mark.parametrize("content", ["Beak Length (mm),Order,,Order\n39.1,1,2,3\n", json_lines({"Beak Length (mm)": 39.1, "id": 1, "_id": 2}), None])
+def test_an_inferred_pipeline_matches_all_fields(db, folder, content):
+    if content:
+        file(folder, content, "Day (UTC)=1/a")
+    else:
+        ok(db, f"""COPY (SELECT 39.1::float8 AS "Beak Length (mm)", 1 AS "Order") TO '{folder}/a.parquet'""")
+    create(db, "t", folder, pipeline="p")
+    wait_for(db, "SELECT beak_length_mm::text FROM t", [("39.1",)])
+    assert ok(db, "SELECT * FROM orochi.pipeline_unmatched(1)") == []
+
+
+def test_a_field_after_the_sample_is_an_error(db, folder):
+    """Of 33 files, the last but one is not sampled."""
+    for name, usual, wider in [("csv", "a,b\n1,2\n", "a,b,late\n1,2,3\n"), ("json", '{"a (m)": 1}', '{"a (m)": 1, "late": 3}')]:
+        for number in range(33):
+            file(folder, wider if number == 31 else usual, f"{name}/{number:02}")
+        assert 'no column for field "late"' in refusal(db, folder / name)
 
 
 def test_copy_reads_json(db, folder):

@@ -1,9 +1,12 @@
-//! Option `exact`: refuses the values of which a column's input function would silently drop a part.
+//! Option `exact`: refuses the values of which a cast or a column's input function would silently drop a part.
 
 use crate::Malformed;
 use crate::inference::is_identifier;
 use crate::inference::temporal::{MAX_FRACTION_DIGITS, Parts};
-use crate::typed::ColumnType;
+use crate::record::{Annotation, Item, Tag};
+use crate::typed::epoch::Unit;
+use crate::typed::{ColumnType, Logical, Node};
+use apache_avro::BigDecimal;
 
 /// A date has no more digits than `20250131`.
 const MAX_DATE_DIGITS: usize = 8;
@@ -11,7 +14,86 @@ const MAX_DATE_DIGITS: usize = 8;
 /// `text` is what the input function would get.
 #[inline]
 pub fn check(text: &str, column: &ColumnType) -> Result<(), Malformed> {
-    let Some(lost) = loss(text.trim_ascii(), column) else { return Ok(()) };
+    refuse(text, loss(text.trim_ascii(), column))
+}
+
+/// The same for a value before its conversion. The parts of a container are checked when they are converted.
+pub(crate) fn check_node(node: Node, column: &ColumnType) -> Result<(), Malformed> {
+    if !(column.is_number() || column.is_temporal() || *column == ColumnType::TimeTz) {
+        return Ok(());
+    }
+    match node {
+        Node::Json(raw, _) if raw.starts_with('"') => check_scalar(raw.trim_matches('"'), Tag::String, column),
+        Node::Json(raw, _) if raw.starts_with(['{', '[']) => Ok(()),
+        Node::Json(raw, _) => check_scalar(raw, Tag::Decimal, column),
+        Node::Typed(item) => match item.tag {
+            Tag::List | Tag::Object => Ok(()),
+            Tag::Annotated => check_annotated(item, column),
+            // The conversion refuses bytes that are not text.
+            tag => item.text().map_or(Ok(()), |text| check_scalar(text, tag, column)),
+        },
+    }
+}
+
+fn check_annotated(item: Item, column: &ColumnType) -> Result<(), Malformed> {
+    let (annotation, value) = item.annotated()?;
+    let Annotation::Connect(logical) = annotation else { return check_node(Node::Typed(value), column) };
+    let raw = value.to_json()?;
+    let (tag, unit) = match logical {
+        Logical::Decimal { .. } | Logical::VariableScaleDecimal => (Tag::Decimal, None),
+        _ if column.is_number() => return check_node(Node::Typed(value), column),
+        Logical::Timestamp(unit) => (Tag::Timestamp, Some(unit)),
+        Logical::Time(unit) => (Tag::Time, Some(unit)),
+        Logical::Duration(unit) => (Tag::Interval, Some(unit)),
+        _ => return Ok(()),
+    };
+    let text = logical.decode(&raw)?;
+    if unit == Some(Unit::Nanoseconds) && raw.parse::<i64>().is_ok_and(|ticks| ticks % 1000 != 0) {
+        return refuse(&raw, Some("digits"));
+    }
+    // These timestamps have no zone, but are decoded as UTC.
+    check_scalar(text.trim_end_matches(" BC").trim_end_matches('Z').trim_end_matches("+00"), tag, column)
+}
+
+fn check_scalar(text: &str, tag: Tag, column: &ColumnType) -> Result<(), Malformed> {
+    let text = text.trim_ascii();
+    let lost = match (tag, column) {
+        (_, ColumnType::Real | ColumnType::Float) if !fits_float(text, tag, column) => Some("digits"),
+        (Tag::Date, _) => None,
+        // Option `epoch` says what such a number means.
+        _ if tag.is_number() && column.is_temporal() => None,
+        (Tag::Interval, ColumnType::Time { .. }) => Some("its sign and days"),
+        (Tag::Timestamp | Tag::TimestampTz, ColumnType::TimeTz) => Some("its date"),
+        (_, ColumnType::TimeTz | ColumnType::Interval) => {
+            Parts::split(text).filter(|parts| parts.fraction_digits() > MAX_FRACTION_DIGITS).map(|_| "digits")
+        }
+        _ => loss(text.trim_end_matches(" BC"), column),
+    };
+    refuse(text, lost)
+}
+
+/// Whether a `real` or `double precision` column gives the number back. Invalid text is left to the input function.
+fn fits_float(text: &str, tag: Tag, column: &ColumnType) -> bool {
+    let is_single = *column == ColumnType::Real;
+    if tag == Tag::Real || tag == Tag::Float && !is_single {
+        return true;
+    }
+    let Some(double) = text.parse::<f64>().ok().filter(|value| value.is_finite()) else { return true };
+    let single = double as f32;
+    if tag == Tag::Float {
+        return f64::from(single) == double;
+    }
+    // The column refuses an underflow, and the comparison below would expand its exponent.
+    if double == 0.0 {
+        return true;
+    }
+    let shortest = if is_single { format!("{single:e}") } else { format!("{double:e}") };
+    shortest.parse::<BigDecimal>().ok() == text.parse().ok()
+}
+
+#[inline]
+fn refuse(text: &str, lost: Option<&str>) -> Result<(), Malformed> {
+    let Some(lost) = lost else { return Ok(()) };
     let message = format!("\"{text:.200}\" would lose {lost}, which option \"exact\" forbids");
     Err(Malformed::Conversion { message, sqlstate: "22P02", needs_option: false })
 }

@@ -187,7 +187,7 @@ const JSON: &[Spec] = &[
     option("exact", Kind::Flag),
 ];
 
-const TYPED_FILES: &[Spec] = &[option("extra_fields", FIELDS), option("dates", DATES)];
+const TYPED_FILES: &[Spec] = &[option("extra_fields", FIELDS), option("dates", DATES), option("exact", Kind::Flag)];
 
 const fn with_registry(required: bool) -> [Spec; 8] {
     [

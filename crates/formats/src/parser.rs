@@ -502,9 +502,11 @@ impl<'a> Row<'a> {
             _ => true,
         };
         let mut text = if is_standard { text } else { self.standardize(field, text)? };
+        // The converter has checked the values of a typed record before their casts.
+        let is_checked = is_converted && self.record.is_some();
         if !is_converted && let Some(converted) = converter.convert_text(&text)? {
             text = converted.into();
-        } else if self.parser.is_exact {
+        } else if self.parser.is_exact && !is_checked {
             crate::exact::check(&text, &converter.column)?;
         }
         match text {

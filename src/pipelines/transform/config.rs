@@ -113,6 +113,7 @@ impl Config {
             delete_when,
             hints: Hints {
                 is_debezium,
+                is_exact: options.flag("exact") == Some(true),
                 own_unit: None,
                 common_unit: epoch,
                 decimal_handling_mode: owned("decimal_handling_mode"),

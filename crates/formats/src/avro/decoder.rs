@@ -93,7 +93,7 @@ impl Decoder<'_, '_> {
             Type::Bytes(size) => out.scalar(Tag::Binary, input.bytes(*size)?),
             Type::String => write_string(input.bytes(Size::Variable)?, out),
             Type::Enum(symbols) => out.string(input.choice::<String>(symbols)?),
-            Type::Decimal { size, scale } => write_decimal(input.bytes(*size)?, *scale, out),
+            Type::Decimal { size, scale, .. } => write_decimal(input.bytes(*size)?, *scale, out),
             Type::BigDecimal => {
                 let mut parts = Input(input.bytes(Size::Variable)?);
                 write_decimal(parts.bytes(Size::Variable)?, parts.long()?, out);

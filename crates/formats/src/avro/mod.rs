@@ -6,6 +6,7 @@ mod schema;
 use super::Malformed;
 use super::record::RecordWriter;
 use super::typed::Declared;
+pub(crate) use schema::Type;
 use schema::Types;
 use std::io;
 use std::rc::Rc;
@@ -32,6 +33,12 @@ impl AvroSchema {
     /// The schema of a container file.
     pub(crate) fn embedded(json: &[u8]) -> io::Result<Self> {
         Self::parse(&String::from_utf8_lossy(json), &[])
+    }
+
+    /// The top-level fields, each with the type within its optional values and arrays.
+    pub(crate) fn innermost_types(&self) -> impl Iterator<Item = (&str, &Type)> {
+        let fields = if let Type::Record(fields) = self.types.innermost(self.root) { &fields[..] } else { &[] };
+        fields.iter().map(|(name, node)| (name.as_str(), self.types.innermost(*node)))
     }
 
     /// Decodes the value at the start of `input`, and advances past it.

@@ -44,6 +44,7 @@ pub enum Type {
     },
     Decimal {
         size: Size,
+        precision: i64,
         scale: i64,
     },
     BigDecimal,
@@ -211,8 +212,8 @@ impl Types {
         let logical = schema["logicalType"].as_str().unwrap_or_default();
         let is_utc = !logical.starts_with("local-");
         Some(match (logical.strip_prefix("local-").unwrap_or(logical), &self.nodes[stored]) {
-            ("decimal", Type::Bytes(size)) if let Some(scale) = decimal_scale(schema) => {
-                Type::Decimal { size: *size, scale }
+            ("decimal", Type::Bytes(size)) if let Some((precision, scale)) = precision_and_scale(schema) => {
+                Type::Decimal { size: *size, precision, scale }
             }
             ("big-decimal", Type::Bytes(Size::Variable)) => Type::BigDecimal,
             ("decimal" | "big-decimal", Type::Bytes(size)) => Type::InvalidDecimal(*size),
@@ -229,6 +230,17 @@ impl Types {
             (_, Type::Connect(..) | Type::Union { .. } | Type::Null) => return None,
             _ => Type::Connect(Logical::named(&schema["connect.name"], &schema["connect.parameters"])?, stored),
         })
+    }
+
+    /// The type within optional values and arrays. Only a record can contain itself.
+    pub fn innermost(&self, node: usize) -> &Type {
+        match &self.nodes[node] {
+            Type::Array(items) => self.innermost(*items),
+            Type::Union { branches, is_mixed: false } => {
+                self.without_null(branches).next().map_or(&Type::Null, |only| self.innermost(only))
+            }
+            other => other,
+        }
     }
 
     /// A union of several types, and a record within itself, are unknown.
@@ -277,8 +289,8 @@ impl Types {
 }
 
 /// `None` unless precision and scale are valid.
-fn decimal_scale(schema: &Value) -> Option<i64> {
+fn precision_and_scale(schema: &Value) -> Option<(i64, i64)> {
     let scale = schema.get("scale").map_or(Some(0), Value::as_i64)?;
     let precision = schema["precision"].as_i64().filter(|precision| *precision > 0)?;
-    (0..=precision).contains(&scale).then_some(scale)
+    (0..=precision).contains(&scale).then_some((precision, scale))
 }

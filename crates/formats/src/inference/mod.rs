@@ -240,9 +240,7 @@ pub fn infer(files: &mut dyn Files, request: &Request) -> Result<Table, Error> {
     if request.format != Format::Csv {
         options.entry("extra_fields").or_insert("error".into());
     }
-    if !counts_rows(request.format) {
-        options.entry("exact").or_insert(true.into());
-    }
+    options.entry("exact").or_insert(true.into());
     Ok(Table {
         columns,
         options,

@@ -2,6 +2,7 @@
 
 use super::sample::Sample;
 use super::{Error, Evidence, Files, Request};
+use crate::avro::{AvroSchema, Type as AvroType};
 use crate::avro_file::embedded_schema;
 use crate::blob::Content;
 use crate::memory::Budget;
@@ -12,7 +13,6 @@ use crate::reader::{self, catch_panic};
 use crate::typed::{Declared, Logical};
 use crate::{Field, Fields, Kind, Selector};
 use parquet::basic::{ConvertedType, Type as Physical};
-use serde_json::Value;
 use std::collections::HashMap;
 use std::io;
 
@@ -33,6 +33,8 @@ struct Details {
     integer_type: Option<&'static str>,
     precision_and_scale: Option<(u64, u64)>,
     is_utc: bool,
+    /// A timestamp that the reader delivers as a string.
+    is_timestamp_string: bool,
     /// All values are NULL.
     is_null: bool,
 }
@@ -85,6 +87,7 @@ fn parquet_details(content: &Content, budget: &Budget) -> io::Result<HashMap<Str
             ),
             is_null: matches!(column.logical_type_ref(), Some(parquet::basic::LogicalType::Unknown))
                 && column.path().parts().len() == 1,
+            is_timestamp_string: false,
         };
         found.extend(column.path().parts().first().map(|name| (name.clone(), details)));
     }
@@ -92,28 +95,26 @@ fn parquet_details(content: &Content, budget: &Budget) -> io::Result<HashMap<Str
 }
 
 fn avro_details(content: &Content, budget: Budget) -> io::Result<HashMap<String, Details>> {
-    let schema: Value = serde_json::from_slice(&embedded_schema(content, budget)?)?;
+    let schema = AvroSchema::embedded(&embedded_schema(content, budget)?)?;
     let mut found = HashMap::new();
-    for field in schema["fields"].as_array().into_iter().flatten() {
-        let scalar = avro_scalar(&field["type"]);
-        let details = Details {
-            integer_type: (scalar == "int" || scalar["type"] == "int").then_some("integer"),
-            precision_and_scale: scalar["precision"].as_u64().zip(scalar["scale"].as_u64().or(Some(0))),
-            is_utc: scalar["logicalType"].as_str().is_some_and(|name| name.starts_with("timestamp-")),
-            is_null: field["type"] == "null",
-        };
-        found.insert(field["name"].as_str().unwrap_or_default().into(), details);
+    for (name, innermost) in schema.innermost_types() {
+        let mut details = Details::default();
+        match *innermost {
+            AvroType::Null => details.is_null = true,
+            AvroType::Int => details.integer_type = Some("integer"),
+            AvroType::Decimal { precision, scale, .. } => {
+                details.precision_and_scale = Some((precision.unsigned_abs(), scale.unsigned_abs()));
+            }
+            AvroType::Timestamp { is_utc, .. } => details.is_utc = is_utc,
+            AvroType::ConnectTimestamp { is_utc } => {
+                details.is_utc = is_utc;
+                details.is_timestamp_string = true;
+            }
+            _ => {}
+        }
+        found.insert(name.into(), details);
     }
     Ok(found)
-}
-
-/// The type within optional values and arrays. The JSON parser has bounded the nesting.
-fn avro_scalar(schema: &Value) -> &Value {
-    match schema {
-        Value::Array(members) => members.iter().find(|member| *member != "null").map_or(schema, avro_scalar),
-        _ if schema["type"] == "array" => avro_scalar(&schema["items"]),
-        _ => schema,
-    }
 }
 
 impl DeclaredType {
@@ -142,6 +143,7 @@ impl DeclaredType {
             Declared::Integer => details.integer_type.unwrap_or("bigint"),
             Declared::Float => "double precision",
             Declared::Real => "real",
+            Declared::String if details.is_timestamp_string => return Self::scalar(&Declared::Timestamp, details),
             Declared::String => "text",
             Declared::Binary => "bytea",
             Declared::Uuid => "uuid",
@@ -168,7 +170,7 @@ impl DeclaredType {
         (self.is_array == other.is_array).then_some(Self { name, precision_and_scale: None, ..self })
     }
 
-    /// Casts to the narrower types would round the values of a later file.
+    /// The narrower types would refuse the values of a later file with a wider one.
     fn widest(self) -> Self {
         let name = match self.name {
             "integer" => "bigint",

@@ -13,6 +13,8 @@ use std::rc::Rc;
 pub struct Hints {
     /// Values are encoded as by Debezium and Kafka Connect.
     pub is_debezium: bool,
+    /// Option `exact`.
+    pub is_exact: bool,
     /// Option `epoch`, for this column and for all.
     pub own_unit: Option<Unit>,
     pub common_unit: Option<Unit>,
@@ -120,6 +122,11 @@ impl Converter {
 
     pub(super) fn is_debezium(&self) -> bool {
         self.hints.as_ref().is_some_and(|hints| hints.is_debezium)
+    }
+
+    #[inline]
+    pub(super) fn is_exact(&self) -> bool {
+        self.hints.as_ref().is_some_and(|hints| hints.is_exact)
     }
 
     /// A scalar that is not cast.

@@ -27,6 +27,9 @@ impl Converter {
 
     #[inline]
     pub(super) fn node<'a>(&self, node: Node<'a>, column: &ColumnType) -> Converted<'a> {
+        if self.is_exact() {
+            crate::exact::check_node(node, column)?;
+        }
         match node {
             Node::Json(raw, declared) => self.value(raw, declared, column),
             Node::Typed(item) => self.item(item, column),
@@ -64,6 +67,13 @@ impl Converter {
         let is_number = item.tag.is_number();
         // The scalars of a union of several types share a column as their text, unless that would lose a time zone.
         let is_cast = if column.is_temporal() { !is_number } else { !item.is_mixed };
+        // The casts of a float to these types may drop digits, which its literal has.
+        if self.is_exact()
+            && matches!(item.tag, Tag::Real | Tag::Float)
+            && matches!(column, ColumnType::Numeric { is_money: false, .. } | ColumnType::Text)
+        {
+            return Ok(text.into());
+        }
         match (self.casts.as_deref(), item.tag.natural_type()) {
             (Some(casts), Some(from)) if is_cast => cast::assign(casts, text, from, column),
             _ if item.is_mixed && self.is_debezium() => self.through_json(item, &Declared::Unknown, column),

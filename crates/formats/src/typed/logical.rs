@@ -59,7 +59,7 @@ impl Logical {
         matches!(self, Self::Date | Self::Time(_) | Self::Timestamp(_) | Self::Duration(_))
     }
 
-    pub(super) fn decode(self, raw: &str) -> Result<String, crate::Malformed> {
+    pub(crate) fn decode(self, raw: &str) -> Result<String, crate::Malformed> {
         self.try_decode(raw)
             .ok_or_else(|| super::convert::unfit(format!("{raw:.200} is not a valid {self:?} of Kafka Connect")))
     }
