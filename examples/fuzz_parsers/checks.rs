@@ -6,6 +6,7 @@ use orochi_formats::avro::AvroSchema;
 use orochi_formats::blob::Content;
 use orochi_formats::options::{Format, Options};
 use orochi_formats::reader::{self, Progress, Sink};
+use orochi_formats::record::Item;
 use orochi_formats::{Field, Fields, Kind, Layout, Malformed, Parser, Selector, Value};
 use serde::de::IgnoredAny;
 use serde_json::json;
@@ -45,6 +46,13 @@ fn assert_json(bytes: &[u8]) {
     assert!(serde_json::from_slice::<IgnoredAny>(bytes).is_ok(), "invalid JSON: {}", String::from_utf8_lossy(bytes));
 }
 
+/// A record may be too large or too deep to be shown.
+fn assert_record(record: &[u8]) {
+    if let Ok(json) = Item::new(record).to_json() {
+        assert_json(json.as_bytes());
+    }
+}
+
 /// Returns the number of rows.
 pub fn check(format: Format, input: &[u8], random: &mut Random) -> usize {
     let is_typed = reader::counts_rows(format);
@@ -79,7 +87,7 @@ pub fn check(format: Format, input: &[u8], random: &mut Random) -> usize {
     let is_complete = random.below(4) > 0;
     if let Some((layout, messages, progress)) = read(format, &options, &fields, input, 0, is_complete) {
         for (_, bytes, _) in messages.0.iter().filter(|message| message.2) {
-            is_typed.then(|| assert_json(bytes));
+            is_typed.then(|| assert_record(bytes));
             parse(&layout, bytes);
         }
         // Resuming at a checkpoint gives the remaining messages. Corrupt Parquet pages may be skipped differently.
@@ -96,8 +104,8 @@ pub fn check(format: Format, input: &[u8], random: &mut Random) -> usize {
         Format::Csv => csv_round_trip(random),
         Format::Avro => {
             let datum = random.mutate(&[b"\0\0\x06\x04\x04\x02a\x08\x02\xff\0".to_vec()]);
-            let decoded = AvroSchema::parse(RECURSIVE_SCHEMA, &[]).map(|schema| schema.to_json(&datum));
-            assert!(decoded.map(|json| json.inspect(|json| assert_json(json))).is_ok());
+            let decoded = AvroSchema::parse(RECURSIVE_SCHEMA, &[]).map(|schema| schema.to_record(&datum));
+            assert!(decoded.map(|record| record.inspect(|record| assert_record(record))).is_ok());
         }
         _ => {}
     }
