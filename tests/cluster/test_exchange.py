@@ -142,8 +142,8 @@ def compare(pair, *statements, error=None):
 
 @pytest.mark.parametrize("query", QUERIES)
 def test_same_rows(pair, query):
-    if QUERIES[query] == "RR":
-        # At this size, the fixed cost of a second exchange would decide.
+    if QUERIES[query] == "RR" or QUERIES[query] == "R" and "events" in query:
+        # At this size, the fixed cost of an exchange would decide: of a second one, or compared with fetching batches.
         ok(pair[1], "SET seq_page_cost = 0")
     compare(pair, query)
     assert re.fullmatch(QUERIES[query], exchanges(pair[1], query)), plan(pair[1], query)

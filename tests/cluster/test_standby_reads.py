@@ -42,6 +42,7 @@ QUERIES = {
     "SELECT id FROM h WHERE probe(id) AND id + 0 * random() > 2600 ORDER BY id LIMIT 5": "Batches",
     "SELECT count(*), sum(c.v) FROM h JOIN c ON c.id = h.v WHERE probe(h.id)": "Repartition",
     "SELECT count(*), sum(c.v) FROM h JOIN c ON c.id = h.v WHERE probe(c.id)": "Exchange",
+    "SELECT count(*), sum(c.v) FROM (SELECT v FROM h WHERE probe(id)) probed FULL JOIN c ON c.id = probed.v": "DecodeBatches",
     "SELECT count(*), sum(c.v) FROM h JOIN c USING (v) JOIN h other ON other.id = c.id + h.id WHERE probe(h.id + c.id)": "Broadcast",
     "SELECT id FROM h WHERE probe(id) AND v > (SELECT avg(v) FROM c WHERE c.id = h.id) - id % 2": "DistributedScan",
     "SELECT count(*), sum(c.id) FROM c JOIN (SELECT v FROM h WHERE probe(id) ORDER BY v LIMIT 50) few ON few.v = c.v % 50": "Broadcast",
@@ -141,6 +142,8 @@ def test_results_equal_those_of_plain_tables(machines, reader, fault):
     ok(reader, f"SET test.fault = '{fault}'")
     with connect(machines, "plain") as plain:
         for query, step in QUERIES.items():
+            # At this size, fetching both tables in batches costs less than starting an exchange.
+            ok(reader, "SET seq_page_cost = 0" if step in ("Repartition", "Exchange", "Broadcast") else "RESET seq_page_cost")
             await_standbys(reader)
             before = counters(machines)
             found = perform(reader, query)

@@ -35,6 +35,8 @@ fn insertion(query: Ref<QueryDesc>) -> Option<Ref<ModifyTableState>> {
     all.find(|modify| modify.operation == CmdType::CMD_INSERT)
 }
 
+// PRIVATE: [executor] Wraps the input of an insertion, to read each row's distribution key.
+// Check: `ExecModifyTable`, `ExecProcNodeFirst`.
 /// Before a query that may insert rows first runs.
 #[pg_guard]
 pub extern "C-unwind" fn watch(query: Ref<QueryDesc>) {
