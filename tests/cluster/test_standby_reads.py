@@ -48,6 +48,8 @@ QUERIES = {
     "SELECT count(*), sum(c.id) FROM c JOIN (SELECT v FROM h WHERE probe(id) ORDER BY v LIMIT 50) few ON few.v = c.v % 50": "Broadcast",
     "SELECT count(*), sum(v) FROM generate_series(1, 400) n JOIN h ON id = n WHERE n + 0 = n AND probe(id)": "Hashed After",
 }
+#: At this size, fetching the tables in batches would cost less than an exchange.
+FOR_EXCHANGES = {"Repartition": "SET seq_page_cost = 0", "Exchange": "SET seq_page_cost = 0", "Broadcast": "SET orochi.enable_vectorized_execution = off"}
 
 
 @pytest.fixture(scope="module")
@@ -142,8 +144,7 @@ def test_results_equal_those_of_plain_tables(machines, reader, fault):
     ok(reader, f"SET test.fault = '{fault}'")
     with connect(machines, "plain") as plain:
         for query, step in QUERIES.items():
-            # At this size, fetching both tables in batches costs less than starting an exchange.
-            ok(reader, "SET seq_page_cost = 0" if step in ("Repartition", "Exchange", "Broadcast") else "RESET seq_page_cost")
+            ok(reader, f"RESET seq_page_cost; RESET orochi.enable_vectorized_execution; {FOR_EXCHANGES.get(step, '')}")
             await_standbys(reader)
             before = counters(machines)
             found = perform(reader, query)
