@@ -42,6 +42,7 @@ CREATE FUNCTION orochi_internal.exchange_rows(exchange bigint) RETURNS SETOF rec
 /// Marks a [`batching`] query. The outputs of all other deparsed queries have generated names.
 const BATCHES: &CStr = c"orochi_batches";
 
+/// A query's own names for its later outputs must not be confused with these.
 fn output_name(position: usize) -> String {
     format!("orochi_output_{position}")
 }
@@ -87,7 +88,7 @@ pub fn recognize(root: Planner) -> Option<(Sink, Vec<NodeRef>)> {
     Some((Sink::Exchange(id), children!(call.args).split_off(1)))
 }
 
-/// The ID in an authorized call of one of the functions above.
+/// The ID of the exchange, if `call` is an authorized call of this function of `orochi_internal`.
 pub fn exchange_of(call: NodeRef, function: &str) -> Option<i64> {
     let call = call.as_func().filter(|call| is_authorized(*call))?;
     build::orochi_function_name(call.funcid).filter(|name| name == function)?;
@@ -97,7 +98,6 @@ pub fn exchange_of(call: NodeRef, function: &str) -> Option<i64> {
 
 /// A query that adds some outputs of another one to an exchange, and returns no row. Positions are counted from 0.
 pub fn producing(id: i64, query: &str, positions: &[usize]) -> String {
-    // The query's own names for later outputs must not be confused with these.
     let declared = Vec::from_iter((0..=positions.iter().copied().max().unwrap_or(0)).map(output_name)).join(", ");
     let used = Vec::from_iter(positions.iter().copied().map(output_name)).join(", ");
     format!("SELECT FROM ({query}) AS source ({declared}) HAVING count(orochi_internal.exchange_add({id}, {used})) < 0")

@@ -251,7 +251,7 @@ pub(super) fn offer_batches(root: Planner, rel: PlannerRel, shipped: &Rc<Shipped
     }
 }
 
-pub(super) fn batch_path(root: Planner, rel: PlannerRel, shipped: &Rc<ShippedRel>) -> Option<Ref<Path>> {
+fn batch_path(root: Planner, rel: PlannerRel, shipped: &Rc<ShippedRel>) -> Option<Ref<Path>> {
     let columns = rel.target().expressions();
     let is_column = |value: &NodeRef| value.as_var().is_some_and(|column| column.varattno > 0);
     let is_limited = || limit_pushdown::of_rows(root, rel, &mut Deparser::of(root, shipped)).is_some();
