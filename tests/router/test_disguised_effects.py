@@ -5,6 +5,7 @@
 
 import os
 import random
+import re
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
@@ -120,6 +121,10 @@ class Case:
     def __init__(self, effect, seed):
         rng = random.Random(seed)
         self.chain = disguises.generate(rng, disguises.EFFECTS[effect], rng.randint(1, 4))
+        # A session of one server keeps the old body of an SQL function that it has inlined into a domain constraint, until any constraint changes.
+        replaces_sql_function = re.match("CREATE OR REPLACE FUNCTION .*(LANGUAGE sql|BEGIN ATOMIC)", self.chain.connection)
+        if replaces_sql_function and {"domain", "checked_variable"} & set(self.chain.disguises):
+            self.chain.connection += "; CREATE DOMAIN reloads_constraints AS int CHECK (true)"
         self.use = rng.choice(USES[effect])
         self.statement = self.use.format(e=self.chain.expression, rows=rng.choice(["k = $1", "$1 > 0"]))
         self.setup = self.chain.setup + [ddl.format(e=self.chain.expression) for word, ddl in CALLERS.items() if word in self.use]
@@ -171,16 +176,9 @@ def sides(installation, running_cluster, tenants):
         yield Side(stack, [single], "postgres"), Side(stack, running_cluster.servers, running_cluster.database)
 
 
-#: Cases that differ from one server, by effect and seed. Any other difference fails the test.
-KNOWN_FAILURES = {
-    ("change", "1-48"): "a generic plan reads the old value of a setting that a new domain constraint changes",
-    ("write", "1-129"): "the cluster runs a replaced function in a nested domain's constraint, and one server does not",
-}
-
-
 @pytest.mark.parametrize("effect", disguises.EFFECTS)
 def test_result_of_one_server_or_refusal(cluster, sides, effect):
-    counts, differences = Counter(), {}
+    counts, differences = Counter(), []
     seeds = [os.environ["OROCHI_CASE"]] if "OROCHI_CASE" in os.environ else [f"{settings.SEED}-{number}" for number in range(CASES)]
     for seed in seeds:
         case = Case(effect, f"{effect}-{seed}")
@@ -193,14 +191,23 @@ def test_result_of_one_server_or_refusal(cluster, sides, effect):
                 counts[f"refused with {result[0]}"] += 1
                 print(f"case {seed} is refused: {result[2]}")
             else:
-                differences[seed] = f"case {seed}, execution {number}:\n{case}\n-- found    {result}\n-- expected {wanted}\n"
+                differences.append(f"case {seed}, execution {number}:\n{case}\n-- found    {result}\n-- expected {wanted}\n")
                 break
     print(f"\n{effect}: {len(seeds)} cases, {len(differences)} wrong; executions: {dict(counts)}")
-    unknown = [text for seed, text in differences.items() if (effect, seed) not in KNOWN_FAILURES]
-    assert not unknown, "\n".join(unknown)
+    assert not differences, "\n".join(differences)
     assert counts["equal"] >= 0.8 * counts.total()
-    if differences:
-        pytest.xfail("; ".join(f"case {seed}: {KNOWN_FAILURES[effect, seed]}" for seed in differences))
+
+
+@pytest.mark.parametrize("constraint", ["count_by_statement() > 0", "set_config('app.n', (current_setting('app.n')::int + 1)::text, true) <> ''"])
+@pytest.mark.parametrize("cast", ["0::counting", "v::counting", "('{0}'::int[]::counting[])[1]", "0::nested"])
+def test_domain_constraint_changes_a_setting_that_the_query_reads(sides, constraint, cast):
+    results = []
+    for side in sides:
+        ok(side.others[0], f"""DROP SCHEMA IF EXISTS hidden CASCADE; CREATE SCHEMA hidden; GRANT USAGE ON SCHEMA hidden TO PUBLIC;
+            CREATE DOMAIN counting AS int CHECK ({constraint}); CREATE DOMAIN nested AS int CHECK (VALUE::counting = 0)""")
+        filters = [f"k = {key}" for key in range(1, 7)] + ["true"]
+        results.append([side.run(f"SELECT {cast}, current_setting('app.n') FROM stock WHERE {rows}") for rows in filters])
+    assert results[1] == results[0]
 
 
 @pytest.mark.xfail(strict=True, reason="a writable CTE finishes before its first row is read; PostgreSQL interleaves them, but promises no order")

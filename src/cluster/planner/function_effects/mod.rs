@@ -103,6 +103,13 @@ pub fn functions_with_effects(node: NodeRef) -> Vec<Oid> {
     found
 }
 
+/// Whether a node checks a domain whose constraints may change a setting. PostgreSQL does not count such a cast as volatile.
+pub fn domain_changes_settings(node: NodeRef) -> bool {
+    let Some(code) = DomainCode::checked_by(node) else { return false };
+    let functions = code.functions.iter().copied().map(Effects::of);
+    functions.chain(code.setting_calls.iter().cloned()).any(|effects| !effects.changed_settings.0.is_empty())
+}
+
 /// The functions that decide how an aggregate behaves. Every aggregate is itself declared immutable.
 pub fn aggregate_steps(aggregate: Oid) -> impl Iterator<Item = Oid> {
     let AggregateSupport { transition, finalize, .. } = AggregateSupport::get(aggregate);

@@ -58,6 +58,7 @@ impl Hoisting<'_> {
             View::FuncExpr(call) if call.funcretset => true,
             View::FuncExpr(_) if function_effects::default_arguments(node).is_some_and(has_volatile_call) => true,
             View::OpExpr(call) if call.opretset => true,
+            _ if function_effects::domain_changes_settings(node) => true,
             View::List(_)
             | View::Const(_)
             | View::SQLValueFunction(_)

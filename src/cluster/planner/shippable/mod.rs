@@ -124,6 +124,9 @@ pub fn of_node(node: NodeRef) -> Shippability {
     if node.as_var().is_none() && !named.into_iter().chain(operator).all(objects::is_on_all_nodes) {
         return CoordinatorOnly;
     }
+    if function_effects::domain_changes_settings(node) {
+        own = own.max(NodeDependent);
+    }
     if let Some(defaults) = function_effects::default_arguments(node) {
         defaults.walk(|part| own = own.max(of_node(part)));
     }
