@@ -1,5 +1,6 @@
 //! Rust values whose life is bound to a PostgreSQL memory context, and contexts for pieces of work.
 
+mod block_cache;
 mod context;
 pub mod context_buffer;
 pub mod exhaustion;

@@ -6,6 +6,7 @@
 //! process has a reserve. A callback at the bottom of the error context stack releases it before the guard sees the
 //! ERROR, and the allocator releases it when a small allocation fails. [`exhaustion`] handles the rest.
 
+use super::block_cache::{self, SizeClass};
 use super::exhaustion;
 use crate::error::OrochiError;
 use crate::ffi::unguarded::{geterrcode, palloc, pfree};
@@ -113,33 +114,49 @@ fn refused() -> OrochiError {
     OrochiError::OutOfMemory { detail: "The operating system refused a memory allocation.".into() }
 }
 
-/// The system allocator, which releases the reserve before it fails a small allocation.
+/// The system allocator behind the [`block_cache`]. It releases the reserve before it fails a small allocation.
 pub struct Allocator;
 
-// SAFETY: all is done by the system's allocator; a request that was refused is repeated as it was.
+// SAFETY: every block comes from the system's allocator with its rounded layout, which covers the request. A cached block has
+// been freed, and has the size of that layout and `malloc`'s alignment. A request that was refused is repeated as it was.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        if let Some(block) = SizeClass::of(layout).and_then(SizeClass::take) {
+            return block;
+        }
+        let layout = block_cache::rounded(layout);
         // SAFETY: `GlobalAlloc` guarantees a layout of nonzero size.
         advise_huge_pages(with_retry(layout.size(), || unsafe { System.alloc(layout) }), layout.size())
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        if let Some(block) = SizeClass::of(layout).and_then(SizeClass::take) {
+            // SAFETY: the block is unused, and at least as large as the request.
+            unsafe { block.write_bytes(0, layout.size()) };
+            return block;
+        }
+        let layout = block_cache::rounded(layout);
         // SAFETY: `GlobalAlloc` guarantees a layout of nonzero size.
         with_retry(layout.size(), || unsafe { System.alloc_zeroed(layout) })
     }
 
     #[inline]
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        // SAFETY: `GlobalAlloc` guarantees that the new size is valid with this alignment.
+        let size = block_cache::rounded(unsafe { Layout::from_size_align_unchecked(size, layout.align()) }).size();
+        let layout = block_cache::rounded(layout);
         // SAFETY: `memory` came from `System` with this layout, and a failed attempt leaves it valid for the retry.
         advise_huge_pages(with_retry(size, || unsafe { System.realloc(memory, layout, size) }), size)
     }
 
     #[inline]
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        // SAFETY: `memory` came from `System` with this layout.
-        unsafe { System.dealloc(memory, layout) }
+        if !SizeClass::of(layout).is_some_and(|class| class.keep(memory)) {
+            // SAFETY: `memory` came from `System` with this layout.
+            unsafe { System.dealloc(memory, block_cache::rounded(layout)) }
+        }
     }
 }
 
