@@ -183,8 +183,13 @@ impl VectorEncoder {
         let gains_little = encoding.is_packed()
             || value_bytes >= WIDE_VALUE_BYTES
             || (self.is_seekable && encoding == Encoding::Dictionary);
-        let eighths = if gains_little { 7 } else { 8 };
-        let limit = if habits.compression.tries() { self.payload.len() * eighths / 8 } else { 0 };
+        let len = self.payload.len();
+        let mut saving = if gains_little { len.div_ceil(8) } else { 0 };
+        if !encoding.is_plain() {
+            // Setting up ZSTD's tables takes longer than decoding a small vector. It must save a bit per row, or half.
+            saving = saving.max((source.rows / 8).min(len / 2));
+        }
+        let limit = if habits.compression.tries() { len - saving } else { 0 };
         let (method, stored) = self.compressor.compress(&self.payload, limit)?;
         let stored_len = stored.len();
         self.budget.baseline += stored_len;
