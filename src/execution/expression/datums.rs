@@ -78,6 +78,15 @@ impl Datums {
                 _numerics: numerics,
             };
         }
+        if let Values::Bytes(bytes) = &column.values {
+            let (data, starts) = (bytes.memory.as_slice().as_ptr(), &bytes.starts[..]);
+            let pointer = |start: &u32| Datum::from(data.wrapping_add(*start as usize));
+            let values = match bytes.codes.as_deref() {
+                Some(codes) => codes.iter().map(|code| starts.get(usize::from(*code)).map_or(zero, pointer)).collect(),
+                None => starts.iter().map(pointer).collect(),
+            };
+            return Self { values, same: false, _numerics: numerics };
+        }
         let (mut values, wanted) = (vec![zero; len], rows.and_not(&column.null_rows()));
         if matches!(column.values, Values::Decimals(_)) {
             // Values point into the list, which must not move any more.

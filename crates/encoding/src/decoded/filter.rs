@@ -4,7 +4,7 @@ use super::selection::{Selection, Test};
 use super::values::value_at;
 use super::vector::{Decimals, Nulls, Vector};
 use crate::summaries::zone::{Zone, order_keys, scaled_zone};
-use crate::types::Order;
+use crate::types::{Order, Physical};
 
 impl Vector {
     /// Takes out of `rows` those whose value cannot pass the test. `order` is that of the column, and of the test's keys.
@@ -31,10 +31,20 @@ impl Vector {
             let keys = value.and_then(|value| order_keys(order, physical, value));
             keys.is_none_or(|keys| test.meets(keys))
         };
+        let data = self.data();
+        let is_text = order == Order::Bytes && matches!(physical, Physical::Varlena { .. });
+        let start_passes = |start: u32| match short_prefix_key(data, start as usize).filter(|_| is_text) {
+            Some(key) => test.meets(Zone { min: key, max: key }),
+            None => passes(data.get(start as usize..).and_then(|tail| value_at(physical, tail))),
+        };
         if let Some((codes, entries)) = self.dictionary().filter(|(_, entries)| entries.len() <= rows.count()) {
-            let value = |start: &u32| value_at(physical, self.data().get(*start as usize..)?);
-            let passing = Selection::first(entries.len()).filter(|entry| passes(value(&entries[entry])));
+            let passing = Selection::first(entries.len()).filter(|entry| start_passes(entries[entry]));
             return *rows = rows.with_codes(codes, &passing);
+        }
+        if is_text {
+            let (codes, starts) = self.dictionary().unwrap_or((&[], self.starts()));
+            let entry = |row: usize| codes.get(row).map_or(row, |code| usize::from(*code));
+            return rows.retain(|row| starts.get(entry(row)).is_none_or(|start| start_passes(*start)));
         }
         let integer = |key: u64| (key ^ (1 << 63)) as i64;
         match (self.fixed(), test) {
@@ -54,6 +64,17 @@ impl Vector {
             _ => rows.retain(|row| passes(self.get(row))),
         }
     }
+}
+
+/// The order key of a string with a one-byte header, without a branch on its length. `None` for others, and near the end of the data.
+#[inline(always)]
+fn short_prefix_key(data: &[u8], start: usize) -> Option<u64> {
+    let [header, prefix @ ..] = data.get(start..)?.first_chunk::<9>()?;
+    if header & 1 == 0 || *header == 1 {
+        return None;
+    }
+    let len = u32::from(header >> 1) - 1;
+    Some(u64::from_be_bytes(*prefix) & !u64::MAX.unbounded_shr(8 * len))
 }
 
 impl Vector {

@@ -204,6 +204,11 @@ impl Extremes {
         if let (Order::Words, Operand::Each(words)) = (order, words) {
             let is_greatest = self.wanted.is_gt();
             if let Members::One(group) = members {
+                if let Some(words) = words.first_chunk().filter(|_| rows.count() > MAX_ROWS / 16) {
+                    // The complement reverses the order.
+                    let flip = -i64::from(!is_greatest);
+                    return consider(self, group, masked_greatest(words, flip, rows) ^ flip);
+                }
                 let selected = rows.iter().map(|row| words[row]);
                 let best = if is_greatest { selected.reduce(i64::max) } else { selected.reduce(i64::min) };
                 return best.into_iter().for_each(|best| consider(self, group, best));
@@ -340,6 +345,19 @@ impl Extremes {
 kernel! {
     fn greatest(words: &[i64]) -> i64 {
         words.iter().fold(i64::MIN, |best, word| best.max(*word))
+    }
+}
+
+kernel! {
+    /// The greatest of the selected words, each with the bits of `flip` inverted.
+    fn masked_greatest(words: &[i64; MAX_ROWS], flip: i64, rows: &Selection) -> i64 {
+        let mut best = i64::MIN;
+        for (block, bits) in words.as_chunks::<64>().0.iter().zip(rows.words()) {
+            for (bit, word) in block.iter().enumerate() {
+                best = best.max(if bits & 1 << bit != 0 { word ^ flip } else { i64::MIN });
+            }
+        }
+        best
     }
 }
 

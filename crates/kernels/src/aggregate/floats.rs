@@ -1,6 +1,6 @@
 //! Sums and moments of floats.
 
-use super::members::{Members, side_by_side};
+use super::members::{Members, prefetch_states, side_by_side};
 use super::{OutOfMemory, grow};
 use crate::batch::{Operand, double, float4};
 use orochi_encoding::Selection;
@@ -176,6 +176,19 @@ impl FloatSums {
             && let Some(new) = sum_up(*sum, values, rows)
         {
             *sum = new;
+            return Ok(());
+        }
+        if let (Members::Each(groups) | Members::Runs(groups, _), Operand::Each(words), false) =
+            (members, values, single)
+            && are_moderate(words)
+        {
+            // Adding to negative zero changes no value, and no finite sum overflows by a moderate one.
+            let sums = self.0.as_mut_slice();
+            prefetch_states(sums, rows, groups);
+            rows.iter().for_each(|row| {
+                let sum = &mut sums[groups[row] as usize];
+                *sum = Some(sum.unwrap_or(-0.0) + double(words[row]));
+            });
             return Ok(());
         }
         add_each(values, single, rows, members, |group, value| {

@@ -4,11 +4,12 @@ use super::OutOfMemory;
 use super::hash_index::Hashed;
 use super::key::mix;
 use super::opaque::{Image, ImageCache, Opaque};
+use super::short_string::{self, ShortString};
 use super::value::interval_span;
 use crate::batch::{Contents, MAX_ROWS, content, same_bytes, unpadded};
 use orochi_encoding::{Physical, Selection, canonical_numeric};
 use orochi_simd::prefetch_element;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// When two values are the same group.
@@ -32,6 +33,8 @@ pub enum Equality {
 }
 
 const VARLENA: Physical = Physical::Varlena { align: 4 };
+/// After a batch in which most values were long or new, this many go without [`Interner::find_short`].
+const PAUSE_BATCHES: u8 = 7;
 
 impl Equality {
     /// What is the same in equal values. It differs in others, except for intervals and opaque types.
@@ -84,17 +87,10 @@ impl Equality {
     }
 }
 
-/// Most keys are short, and are hashed inline as two overlapping words.
+/// Most keys are short, and are hashed inline.
 #[inline(always)]
 fn hash_bytes(bytes: &[u8]) -> u64 {
-    let half = |end: Option<&[u8; 4]>| end.map_or(0, |end| u32::from_le_bytes(*end).into());
-    let word = |end: Option<&[u8; 8]>| end.map_or(0, |end| u64::from_le_bytes(*end));
-    let (first, last) = match bytes.len() {
-        4..8 => (half(bytes.first_chunk()), half(bytes.last_chunk())),
-        8..=16 => (word(bytes.first_chunk()), word(bytes.last_chunk())),
-        _ => return xxh3_64(bytes),
-    };
-    mix(mix(0, first).wrapping_add(bytes.len() as u64), last)
+    ShortString::of_content(bytes).map_or_else(|| xxh3_64(bytes), ShortString::hash)
 }
 
 fn identity_of(float: f64) -> u64 {
@@ -109,18 +105,27 @@ fn identity_of(float: f64) -> u64 {
 #[derive(Debug)]
 pub struct Interner {
     equality: Equality,
+    /// Followed by padding, so that the last one can be read as a [`ShortString`].
     values: Vec<u8>,
     ends: Vec<usize>,
     table: Hashed,
     /// Only for [`Equality::Opaque`].
     cache: Option<Box<RefCell<ImageCache>>>,
+    paused_batches: Cell<u8>,
 }
 
 impl Interner {
     /// Without values.
     pub fn new(equality: Equality) -> Self {
         let cache = matches!(equality, Equality::Opaque(_)).then(|| Box::new(RefCell::new(ImageCache::new())));
-        Self { equality, values: Vec::new(), ends: Vec::new(), table: Hashed::default(), cache }
+        Self {
+            equality,
+            values: Vec::new(),
+            ends: Vec::new(),
+            table: Hashed::default(),
+            cache,
+            paused_batches: Cell::new(0),
+        }
     }
 
     /// How many values there are.
@@ -207,6 +212,7 @@ impl Interner {
             empty.iter().for_each(|row| out[row] = number.into());
             rows = rows.and_not(&empty);
         }
+        rows = rows.and_not(&self.find_short(&rows, values, out));
         self.hash_and_prefetch(&rows, values, out);
         for row in rows.iter() {
             out[row] = self.number_hashed(out[row], value(row))?.into();
@@ -216,10 +222,42 @@ impl Interner {
 
     /// Looks up the values of several rows, and returns the rows that have a number.
     pub fn find_all(&self, rows: &Selection, values: Contents<'_>, out: &mut [u64; MAX_ROWS]) -> Selection {
-        self.hash_and_prefetch(rows, values, out);
-        rows.filter(|row| {
+        let short = self.find_short(rows, values, out);
+        let others = rows.and_not(&short);
+        self.hash_and_prefetch(&others, values, out);
+        let found = others.filter(|row| {
             self.find_hashed(out[row], values.value(row)).inspect(|number| out[row] = (*number).into()).is_some()
-        })
+        });
+        found.or(&short)
+    }
+
+    /// Finds most short strings that have a number, and returns their rows. No pass branches on the data.
+    fn find_short(&self, rows: &Selection, values: Contents<'_>, out: &mut [u64; MAX_ROWS]) -> Selection {
+        let Some(last) = self.ends.len().checked_sub(1).filter(|_| self.equality == Equality::Content) else {
+            return Selection::none();
+        };
+        if self.paused_batches.replace(self.paused_batches.get().saturating_sub(1)) > 0 {
+            return Selection::none();
+        }
+        let (data, known, ends) = (values.data(), self.values.as_slice(), self.ends.as_slice());
+        let string = |row: usize| ShortString::read(data, values.start(row));
+        rows.iter().for_each(|row| {
+            values.prefetch_after(row);
+            out[row] = string(row).hash();
+            self.table.prefetch(out[row]);
+        });
+        rows.iter().for_each(|row| out[row] = u64::from(self.table.candidate(out[row])).min(last as u64));
+        let found = rows.filter(
+            #[inline(always)]
+            |row| {
+                let start = ends.get((out[row] as usize).wrapping_sub(1)).copied().unwrap_or(0);
+                string(row).equals(ShortString::read(known, start))
+            },
+        );
+        if found.count() < rows.count() / 2 {
+            self.paused_batches.set(PAUSE_BATCHES);
+        }
+        found
     }
 
     /// Prefetches each step of the lookup for all rows, so that their cache misses overlap.
@@ -249,11 +287,13 @@ impl Interner {
 
     fn insert(&mut self, hash: u64, value: &[u8]) -> Result<u32, OutOfMemory> {
         let count = u32::try_from(self.ends.len() + 1).map_err(|_| OutOfMemory)?;
-        self.values.try_reserve(value.len())?;
+        self.values.try_reserve(value.len() + short_string::WINDOW)?;
         self.ends.try_reserve(1)?;
         self.table.reserve(count as usize)?;
+        self.values.truncate(self.ends.last().copied().unwrap_or(0));
         self.values.extend_from_slice(value);
         self.ends.push(self.values.len());
+        self.values.extend_from_slice(&[0; short_string::WINDOW]);
         self.table.insert(hash, count - 1);
         Ok(count - 1)
     }
@@ -292,6 +332,30 @@ mod unit {
         let mut floats = Interner::new(Equality::Float8);
         let numbers = [0.0, -0.0, f64::NAN, -f64::NAN, 1.0].map(|float: f64| floats.number(&float.to_le_bytes()));
         assert_eq!(numbers, [Ok(0), Ok(0), Ok(1), Ok(1), Ok(2)]);
+    }
+
+    #[test]
+    fn batches_get_the_numbers_of_single_values() {
+        use crate::batch::{Bytes, Memory};
+        let (mut batched, mut single) = (Interner::new(Equality::Content), Interner::new(Equality::Content));
+        for batch in 0..40 {
+            let content = |row: u64| format!("{:1$}", mix(batch, row) % 300, (mix(row, batch) % 20) as usize);
+            let mut values = Vec::from_iter((0..1000).map(|row| text(&content(row))));
+            values[500] = [&(8u32 << 2).to_le_bytes()[..], b"   7"].concat();
+            let starts = values.iter().scan(0, |end, value| Some(std::mem::replace(end, *end + value.len() as u32)));
+            let memory = Memory::Common(values.concat().leak()).into();
+            let bytes = Bytes { memory, physical: VARLENA, starts: starts.collect(), codes: None };
+            let (rows, mut out) = (Selection::first(1000).filter(|row| row % 7 != 0), [0; MAX_ROWS]);
+
+            let found = batched.find_all(&rows, bytes.contents(), &mut out);
+            for row in rows.iter() {
+                assert_eq!(found.contains(row).then_some(out[row] as u32), single.find(&values[row]));
+            }
+            batched.numbers(&rows, bytes.contents(), &mut out).unwrap();
+            for row in rows.iter() {
+                assert_eq!(Ok(out[row] as u32), single.number(&values[row]));
+            }
+        }
     }
 
     #[test]

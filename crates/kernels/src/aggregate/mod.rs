@@ -19,6 +19,7 @@ mod members;
 mod opaque;
 mod rank_filter;
 pub mod regression;
+mod short_string;
 mod sketches;
 mod squares;
 mod state;

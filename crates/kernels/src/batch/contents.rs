@@ -57,7 +57,12 @@ impl<'a> Contents<'a> {
     }
 
     #[inline(always)]
-    pub(super) fn start(&self, entry: usize) -> usize {
+    pub(crate) fn data(&self) -> &'a [u8] {
+        self.data
+    }
+
+    #[inline(always)]
+    pub(crate) fn start(&self, entry: usize) -> usize {
         self.starts.get(entry).map_or(usize::MAX, |start| *start as usize)
     }
 

@@ -51,8 +51,13 @@ pub fn append_selected<T: Copy + Default>(list: &mut Vec<T>, values: &[T], rows:
         [value] => list.resize(list.len() + count, *value),
         _ if rows.at_or_after(count).is_none() && count <= values.len() => list.extend_from_slice(&values[..count]),
         _ => {
-            let mut rows = rows.iter();
-            list.extend((0..count).map(|_| rows.next().and_then(|row| values.get(row)).copied().unwrap_or_default()));
+            let first = list.len();
+            list.resize(first + count, T::default());
+            let appended = &mut list[first..];
+            rows.iter().fold(0, |position, row| {
+                appended[position] = values.get(row).copied().unwrap_or_default();
+                position + 1
+            });
         }
     }
 }

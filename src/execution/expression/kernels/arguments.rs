@@ -36,7 +36,10 @@ impl<'a> Strings<'a> {
     pub fn get(&self, row: usize) -> &'a [u8] {
         let value = match self.constant {
             Some(constant) => constant,
-            None => self.contents.get(self.codes.map_or(row, |codes| codes[row].into())),
+            None => {
+                self.contents.prefetch_after(row);
+                self.contents.get(self.codes.map_or(row, |codes| codes[row].into()))
+            }
         };
         if value.len() > LONG_VALUE {
             check_for_interrupts();

@@ -33,8 +33,17 @@ pub fn of_function(function: u32) -> Option<Kernel> {
 
 #[inline(always)]
 pub fn character_count(is_utf8: bool, text: &[u8]) -> i64 {
-    (if is_utf8 && !text.is_ascii() { text.iter().filter(|byte| **byte & 0xc0 != 0x80).count() } else { text.len() })
+    (if is_utf8 && !is_ascii(text) { text.iter().filter(|byte| **byte & 0xc0 != 0x80).count() } else { text.len() })
         as i64
+}
+
+/// Unlike the standard library, it has no loop over the last bytes, whose number is unpredictable.
+#[inline(always)]
+fn is_ascii(text: &[u8]) -> bool {
+    const HIGH_BITS: u128 = u128::from_ne_bytes([0x80; 16]);
+    let Some(last) = text.last_chunk() else { return text.is_ascii() };
+    let blocks = text.as_chunks().0.iter().map(|block| u128::from_ne_bytes(*block));
+    blocks.fold(u128::from_ne_bytes(*last), |bits, block| bits | block) & HIGH_BITS == 0
 }
 
 #[inline(always)]
