@@ -1,14 +1,15 @@
 //! Blobs: byte streams stored as page-sized pieces in the storage relation.
 
-use super::parity;
 use super::pieces::Pieces;
+use super::{extent, parity};
 use crate::columnar::store::key::{Item, ranges};
 use crate::columnar::store::{Store, metapage};
 use crate::objects::fault::{Fault, FaultExt};
 use crate::pg::access::heap;
-use crate::pg::access::tuple::MAX_PAYLOAD;
+use crate::pg::access::tuple::{MAX_PAYLOAD, OVERHEAD};
 use crate::pg::error::OrochiError;
 use crate::pg::server::process::yield_cpu;
+use crate::pg::storage::buffer_hints;
 use crate::pg::transaction::ids::Cid;
 use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::{AlignedBuf, BlobRef, ByteSource, ColdRef, EncodingError};
@@ -154,6 +155,19 @@ impl BlobSource<'_> {
         let end = if len == 0 { piece(offset) } else { piece(offset.saturating_add(len as u64 - 1)).saturating_add(1) };
         let in_extent = self.pieces.extent.into_iter().flat_map(move |extent| extent.blocks(offset, len));
         in_extent.chain((piece(offset)..end).filter_map(|piece| self.pieces.block(piece)))
+    }
+
+    /// Starts loading a range into the CPU cache, as far as its buffers are known. The positions within pages are approximate.
+    pub fn prefetch(&self, offset: u64, len: usize) {
+        let (piece_bytes, head) =
+            if self.pieces.extent.is_some() { (extent::PAYLOAD_BYTES, extent::TAG_BYTES) } else { (PIECE, OVERHEAD) };
+        let mut start = (offset % piece_bytes as u64) as usize;
+        let mut rest = len;
+        for block in self.blocks(offset, len) {
+            let count = rest.min(piece_bytes - start);
+            buffer_hints::prefetch(self.store.relation(), block, head + start..head + start + count);
+            (start, rest) = (0, rest - count);
+        }
     }
 }
 

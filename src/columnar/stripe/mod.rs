@@ -41,7 +41,6 @@ use orochi_encoding::{
 };
 use pieces::Pieces;
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
 use window::Window;
@@ -84,8 +83,8 @@ pub struct OpenStripe {
     file: FileId,
     footer: Rc<Located>,
     deleted: Option<Rc<DeleteBitmap>>,
-    /// Column directories that have been loaded. A scan needs them for every vector.
-    directories: RefCell<BTreeMap<usize, Rc<ColumnDirectory>>>,
+    /// The directories that have been loaded, by column. A scan needs them for every vector.
+    directories: RefCell<Vec<Option<Rc<ColumnDirectory>>>>,
     usage: OnceCell<Rc<Usage>>,
 }
 
@@ -520,11 +519,15 @@ impl OpenStripe {
 
     /// Directory of a column.
     pub fn directory(&self, store: &Store, column: usize) -> Result<Rc<ColumnDirectory>, OrochiError> {
-        if let Some(found) = self.directories.borrow().get(&column) {
+        if let Some(Some(found)) = self.directories.borrow().get(column) {
             return Ok(found.clone());
         }
         let found = self.cached_directory(store, column)?;
-        self.directories.borrow_mut().insert(column, found.clone());
+        let mut directories = self.directories.borrow_mut();
+        if directories.len() <= column {
+            directories.resize(column + 1, None);
+        }
+        directories[column] = Some(found.clone());
         Ok(found)
     }
 

@@ -43,6 +43,10 @@ impl Window {
             source.read(entry.offset, (end - entry.offset) as usize, &mut bytes)?;
             (self.offset, self.bytes) = (entry.offset, bytes);
         }
+        if self.vectors > 0 {
+            // Spread over the vectors of this window, loading the next one overlaps with their processing.
+            source.prefetch(entry.offset + self.bytes.as_slice().len() as u64, entry.stored_len as usize);
+        }
         Ok(&self.bytes.as_slice()[(entry.offset - self.offset) as usize..][..entry.stored_len as usize])
     }
 }
