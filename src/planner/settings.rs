@@ -7,6 +7,8 @@ static ENABLE_JOINED_SUBQUERIES: GucSetting<bool> = GucSetting::<bool>::new(true
 
 static ENABLE_CTE_INLINING: GucSetting<bool> = GucSetting::<bool>::new(true);
 
+static ENABLE_EAGER_AGGREGATION: GucSetting<bool> = GucSetting::<bool>::new(true);
+
 /// Defines the settings. Called once, from `_PG_init`.
 pub fn init() {
     boolean(
@@ -16,6 +18,15 @@ pub fn init() {
             c"When off, a CTE with several references is materialized, as in PostgreSQL.",
         ),
         &ENABLE_CTE_INLINING,
+        GucContext::Userset,
+    );
+    boolean(
+        text(
+            c"orochi.enable_eager_aggregation",
+            c"Enables cost-based aggregation below many-to-many joins.",
+            c"When off, all rows are joined before they are aggregated.",
+        ),
+        &ENABLE_EAGER_AGGREGATION,
         GucContext::Userset,
     );
     boolean(
@@ -37,4 +48,9 @@ pub fn enable_joined_subqueries() -> bool {
 /// `orochi.enable_cte_inlining`.
 pub fn enable_cte_inlining() -> bool {
     ENABLE_CTE_INLINING.get()
+}
+
+/// `orochi.enable_eager_aggregation`.
+pub fn enable_eager_aggregation() -> bool {
+    ENABLE_EAGER_AGGREGATION.get()
 }
