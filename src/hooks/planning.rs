@@ -33,7 +33,9 @@ use crate::pg::node::{Command, EntryKind, Ref};
 use crate::pg::pg_sys::{CURSOR_OPT_FAST_PLAN, ParamListInfo, PlannedStmt, Query};
 use crate::pg::server::timestamps;
 use crate::pg::statement;
-use crate::planner::{alternatives, cursor_needs, decorrelation, dependent_keys, one_partition, set_operations};
+use crate::planner::{
+    alternatives, cursor_needs, decorrelation, dependent_keys, eager_aggregation, one_partition, set_operations,
+};
 use std::ffi::c_char;
 
 /// The hook's arguments. Invariant: the call has not returned, and `query` is a rewritten query that may be modified.
@@ -249,7 +251,9 @@ impl Call {
         let outer_statement = heap_planning::begin_statement(self.is_cursor());
         // SAFETY: the query is copied before planning consumes it.
         unsafe {
-            let copy = self.run_if(!is_simple && decorrelation::may_have(query), || {
+            let has_forms =
+                !is_simple && decorrelation::may_have(query) || eager_aggregation::may_concern(self.query());
+            let copy = self.run_if(has_forms, || {
                 let copy = alternatives::copy_if_any(query);
                 let must_keep_form = !copy.is_null() && shippable::settings::are_reread_by(Ref::of(query).node());
                 if must_keep_form { std::ptr::null_mut() } else { copy }

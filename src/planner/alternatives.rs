@@ -2,7 +2,7 @@
 
 use super::decorrelation::{self, Form, Planner, is_cheaper};
 use super::row_order::may_be_columnar;
-use super::{cte_inlining, cursor_needs, settings};
+use super::{cte_inlining, cursor_needs, eager_aggregation, settings};
 use crate::execution;
 use crate::execution::heap_planning::is_scanned_in_batches;
 use crate::monitor::counters::{self, Counter};
@@ -16,6 +16,11 @@ const MIN_COST_PER_ENTRY: f64 = 400.0;
 /// Rows that are locked or updated can be rechecked one by one, with the plan's nodes.
 fn only_reads(levels: &[Ref<Query>]) -> bool {
     levels.iter().all(|level| matches!(level.command(), Command::Select | Command::Insert) && level.rowMarks.is_null())
+}
+
+fn has_subqueries(levels: &[Ref<Query>]) -> bool {
+    levels.iter().any(|level| level.hasSubLinks || level.hasTargetSRFs || !level.cteList.is_null())
+        || levels.iter().flat_map(|&level| level.entries()).any(|entry| entry.lateral)
 }
 
 fn reads_expensive_tables(statement: Ref<Query>) -> bool {
@@ -35,8 +40,7 @@ pub unsafe extern "C-unwind" fn copy_if_any(query: *mut Query) -> *mut Query {
     let has_aggregates = settings::enable_joined_subqueries() && decorrelation::has_any(statement);
     let levels = statement.levels();
     let entries = || levels.iter().flat_map(|&level| level.entries());
-    let has_others = levels.iter().any(|level| level.hasSubLinks || level.hasTargetSRFs || !level.cteList.is_null())
-        || entries().any(|entry| entry.lateral);
+    let has_others = has_subqueries(&levels) || levels.iter().any(|level| eager_aggregation::may_concern(*level));
     let is_vectorized =
         |entry: Ref<RangeTblEntry>| may_be_columnar(entry) || entry.relation().is_some_and(is_scanned_in_batches);
     if has_aggregates || (has_others && entries().any(is_vectorized)) {
@@ -111,8 +115,9 @@ pub unsafe extern "C-unwind" fn cheapest(
             original: Ref::of(plan),
         }
     };
-    let is_analytical = execution::planning::has_scans() && only_reads(&search.query.levels());
-    if settings::enable_joined_subqueries() {
+    let levels = search.query.levels();
+    let is_analytical = execution::planning::has_scans() && only_reads(&levels);
+    if settings::enable_joined_subqueries() && has_subqueries(&levels) {
         let original = search.query;
         // Lookups in heaps are cheap, so a short transaction should not pay for further plans.
         let is_promising = || is_analytical && search.is_worthwhile() || reads_expensive_tables(original);
@@ -135,6 +140,17 @@ pub unsafe extern "C-unwind" fn cheapest(
     }
     if is_analytical && settings::enable_cte_inlining() && search.is_worthwhile() {
         cte_inlining::alternatives(search.query).into_iter().for_each(|other| search.consider(other, search.form));
+    }
+    if is_analytical && search.is_worthwhile() {
+        // SAFETY: the planner consumes a copy, with the arguments of the hook.
+        let plan_query = |query: Ref<Query>| unsafe {
+            Ref::new(decorrelation::plan(planner, query.copy().raw(), search.form.as_ref(), text, options, parameters))
+        };
+        // SAFETY: both are finished plans of the statement.
+        let is_usable = |other: &Ref<PlannedStmt>| unsafe { cursor_needs::are_met(other.raw(), plan, options) };
+        if let Some(other) = eager_aggregation::cheaper_plan(search.query, search.plan, &plan_query).filter(is_usable) {
+            return other.raw();
+        }
     }
     search.plan.raw()
 }

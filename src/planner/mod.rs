@@ -7,6 +7,7 @@ mod cte_inlining;
 pub mod cursor_needs;
 pub mod decorrelation;
 pub mod dependent_keys;
+pub mod eager_aggregation;
 pub mod join_search;
 pub mod join_sizes;
 mod nesting;
