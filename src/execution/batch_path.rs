@@ -2,7 +2,7 @@
 
 use super::custom_path::BatchPath;
 use super::expression::json_access::has_parameterized_path;
-use super::expression::kind_of;
+use super::expression::{kind_of, needs_row_order};
 use super::subquery_scan;
 use crate::pg::OidExt;
 use crate::pg::catalog::BuiltinType;
@@ -125,7 +125,7 @@ pub fn can_project(expressions: NodeList) -> bool {
         return have_kinds(expressions);
     };
     let flags = pg_sys::PVC_RECURSE_AGGREGATES | pg_sys::PVC_RECURSE_PLACEHOLDERS | pg_sys::PVC_RECURSE_WINDOWFUNCS;
-    !all.is_volatile()
+    !needs_row_order(all)
         && !depends_on_subplans(all)
         && !all.returns_set()
         && all.pull_columns(flags).iter().filter_map(NodeRef::as_var).all(|var| var.varattno > 0)

@@ -31,7 +31,8 @@ def test_planned(session):
     for sql in ("SELECT * FROM v ORDER BY id LIMIT 10", "SELECT t, n FROM v WHERE k > 5 ORDER BY n DESC NULLS LAST, t OFFSET 3 LIMIT 10",
                 "SELECT v.t FROM v JOIN h USING (k) ORDER BY v.f LIMIT 5", "SELECT t, count(*) FROM v GROUP BY t HAVING count(*) > 1 ORDER BY 2 DESC, 1 LIMIT 5",
                 "SELECT DISTINCT d FROM v ORDER BY d LIMIT 3", "SELECT DISTINCT ON (loose) * FROM v ORDER BY loose, d", "SELECT DISTINCT ON (loose) t FROM v",
-                "SELECT count(*) FROM (SELECT id FROM v ORDER BY f LIMIT 10) s", "SELECT random(), id FROM v ORDER BY id LIMIT 1"):
+                "SELECT count(*) FROM (SELECT id FROM v ORDER BY f LIMIT 10) s", "SELECT random(), id FROM v ORDER BY id LIMIT 1",
+                "SELECT id FROM v ORDER BY random() LIMIT 5"):
         assert found(session, sql), sql
 
 
@@ -40,7 +41,7 @@ def test_not_planned(session):
     ok(session, "CREATE INDEX ON v (k DESC); ANALYZE v")
     for sql in ("SELECT * FROM h ORDER BY id LIMIT 10", "SELECT * FROM v ORDER BY id", "SELECT id FROM v ORDER BY id LIMIT 10 FOR UPDATE",
                 "SELECT d FROM v ORDER BY d FETCH FIRST 1 ROWS WITH TIES", "SELECT generate_series(1, 2) FROM v ORDER BY id LIMIT 5", "SELECT id FROM v ORDER BY id LIMIT ALL",
-                "SELECT id FROM v ORDER BY random() LIMIT 5", "SELECT id FROM v ORDER BY t USING ~<~ LIMIT 5", "SELECT id FROM v ORDER BY k DESC LIMIT 1"):
+                "SELECT id FROM v ORDER BY clock_timestamp() LIMIT 5", "SELECT id FROM v ORDER BY t USING ~<~ LIMIT 5", "SELECT id FROM v ORDER BY k DESC LIMIT 1"):
         assert not found(session, sql), sql
     configure(session, {"orochi.enable_vectorized_execution": "off"})
     assert not found(session, "SELECT * FROM v ORDER BY id LIMIT 10")

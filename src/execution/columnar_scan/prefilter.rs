@@ -67,7 +67,10 @@ impl Prefilter {
     pub fn new(scan: ColumnarScan, predicates: &[Predicate]) -> Result<Option<Self>, OrochiError> {
         let (node, plan) = (scan.node().base(), scan.node().base().plan());
         let is_repeatable = |clause: &NodeRef| {
-            can_project(NodeList::of([*clause])) && !clause.has_subplans() && !calls_user_functions(*clause)
+            can_project(NodeList::of([*clause]))
+                && !clause.is_volatile()
+                && !clause.has_subplans()
+                && !calls_user_functions(*clause)
         };
         let clauses: Vec<NodeRef> = nodes!(plan.qual).iter().take_while(is_repeatable).collect();
         let positions =

@@ -7,7 +7,7 @@ use super::logic::Connective;
 use super::membership::Membership;
 use super::native::{CompareAs, Native};
 use super::row_by_row::RowByRow;
-use super::{Node, Op, Program, Root, kind_of, rewrite};
+use super::{Node, Op, Program, Root, kind_of, needs_row_order, rewrite};
 use crate::pg::catalog::types;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{CustomNode, EvalContext, ExecNode, Slot};
@@ -33,6 +33,8 @@ pub struct Compiler {
     pub has_subcolumns: bool,
     /// The compiled expressions and their nodes, by fingerprint.
     expressions: HashMap<u64, Vec<(NodeRef, usize)>>,
+    /// The calls of `random()`, which compiled expressions read as columns.
+    pub(super) draws: Vec<NodeRef>,
 }
 
 /// Whether a condition is a comparison that has a native kernel.
@@ -56,6 +58,7 @@ impl Compiler {
             program: Program::default(),
             has_subcolumns: false,
             expressions: HashMap::new(),
+            draws: Vec::new(),
         }
     }
 
@@ -73,6 +76,8 @@ impl Compiler {
     pub fn add(&mut self, expression: NodeRef) -> Result<Root, OrochiError> {
         // Checks the EXECUTE privileges.
         self.parent.compile(expression);
+        let has_draw = expression.is_volatile() && !needs_row_order(expression);
+        let expression = if has_draw { self.extract_draws(expression) } else { expression };
         self.compile(expression).map(Root)
     }
 
@@ -125,7 +130,7 @@ impl Compiler {
             return Ok(Some(Op::Same(self.row_by_row(expression))));
         }
         if let Some(var) = expression.as_var() {
-            return Ok(self.input(&var).map(Op::Input));
+            return Ok(self.input(&var).map(Op::Input).or_else(|| Some(self.draw(self.draw_of(&var)?))));
         }
         match self.conditional(expression, kind)? {
             None if !expression.has_subplans() => self.call(expression, kind),
@@ -248,7 +253,8 @@ impl Compiler {
         self.parent.eval_context()
     }
 
-    fn row_by_row(&self, expression: NodeRef) -> RowByRow {
+    pub(super) fn row_by_row(&self, expression: NodeRef) -> RowByRow {
+        let expression = self.restore_draws(expression);
         let mut inputs = Vec::new();
         expression.walk(|node| inputs.extend(node.as_var().and_then(|var| self.input(&var))));
         inputs.sort_unstable();

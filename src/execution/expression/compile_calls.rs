@@ -148,7 +148,7 @@ impl Compiler {
         let (mut columns, mut are_inputs) = (Vec::new(), true);
         expression.walk(|node| {
             if let Some(var) = node.as_var() {
-                are_inputs &= self.input(&var).is_some();
+                are_inputs &= self.input(&var).is_some() || self.draw_of(&var).is_some();
                 node.intern(&mut columns);
             }
         });

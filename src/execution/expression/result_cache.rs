@@ -1,6 +1,6 @@
 //! Caches the results of a function by its arguments, across batches.
 //!
-//! Batches never evaluate volatile functions, and a stable one returns the same result throughout a statement.
+//! The value of `random()` arrives as an argument, batches evaluate no other volatile function, and a stable one returns the same result throughout a statement.
 //! Keys are compared by their bytes, so `1.0` and `1.00` have separate entries. Variable-length results come back dictionary-encoded.
 
 use super::Stop;

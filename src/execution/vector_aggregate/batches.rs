@@ -4,7 +4,7 @@ use super::state::State;
 use crate::execution::batch_node::Batch;
 use crate::execution::batch_path::can_project;
 use crate::execution::custom_path::scan_columns;
-use crate::execution::expression::{Compiler, Input, Program, Root, kind_of, kinds_of};
+use crate::execution::expression::{Compiler, Input, Program, Root, kind_of, kinds_of, needs_row_order};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::CustomNode;
 use crate::pg::node::{NodeRef, nodes};
@@ -36,7 +36,7 @@ impl Output {
         let plan = node.base().plan();
         let is_supported = |value: NodeRef| {
             kind_of(value.result_type()).is_some()
-                && !value.is_volatile()
+                && !needs_row_order(value)
                 && !value.has_subplans()
                 && !value.returns_set()
         };

@@ -58,12 +58,13 @@ pub fn compile(node: CustomNode, flags: ExecFlags) -> Result<State, OrochiError>
     };
     let bounded = if let Goal::PerGroup(groups) = &goal { groups.len() } else { 0 };
     let mut origins = columns.get(bounded).map_or_else(Vec::new, |column| ScanColumn::of(child, column.position));
-    origins.retain(|origin| keys.get(bounded).and_then(SortKey::zone_order) == Some(origin.order));
+    let has_draws = passes::has_draws(child);
+    origins.retain(|origin| !has_draws && keys.get(bounded).and_then(SortKey::zone_order) == Some(origin.order));
     if let (Goal::First(_), Some(key), None) = (&goal, keys.first(), passes::table_scan(child)) {
         origins.iter().for_each(|origin| origin.read_in_order(key.descending));
     }
     let nearest = match (&goal, columns.first()) {
-        (Goal::First(limit), Some(SortColumn { position, descending: false, nulls_first: false })) => {
+        (Goal::First(limit), Some(SortColumn { position, descending: false, nulls_first: false })) if !has_draws => {
             NearestSearch::push_down(child, *position, *limit)?
         }
         _ => None,
@@ -85,6 +86,7 @@ pub fn compile(node: CustomNode, flags: ExecFlags) -> Result<State, OrochiError>
         phase: Phase::Copy,
         pass: Pass::ALL,
         sorts_all: prefers_tuplesort(scan.scan.plan.plan_rows, child.plan().plan_rows),
+        has_draws,
         sorter: None,
         sort_keys,
         found: None,

@@ -10,6 +10,7 @@ use crate::execution::columnar_scan::node::ColumnarScan;
 use crate::execution::columnar_scan::zone_filter::all_can_pass;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::ExecNode;
+use crate::pg::node::{NodeRef, child};
 use orochi_encoding::Zone;
 use orochi_kernels::order::{KeyOrder, SortKey, ranges};
 
@@ -32,8 +33,17 @@ impl Pass {
     pub const ALL: Pass = Pass { range: Zone { min: 0, max: u64::MAX }, nulls: true };
 }
 
+/// Whether a child calls `random()`. A second pass would then see other rows or values, and skipping rows would shift the draws of a seed.
+pub fn has_draws(child: ExecNode) -> bool {
+    let plan = child.plan();
+    child!(plan.qual).into_iter().chain(child!(plan.targetlist)).any(NodeRef::is_volatile)
+}
+
 /// Whether a child can be read twice for little more than once: a scan of which no worker has a part.
 pub fn can_rescan(child: ExecNode) -> bool {
+    if has_draws(child) {
+        return false;
+    }
     ColumnarScan::of(child).is_some_and(|scan| {
         // SAFETY: the scan is the calling node's child, and is not running.
         let state = unsafe { scan.state() };

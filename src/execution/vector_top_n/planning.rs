@@ -4,7 +4,7 @@ use super::node;
 use super::plan::{self, SortColumn, TopNSpec};
 use crate::execution::batch_path::{batch_cost, batch_source, driving_rel, output_of, string_cost};
 use crate::execution::custom_path::{BatchPathRef, PathType, Payload, PlanSource, child_columns, set_scan_columns};
-use crate::execution::expression::kind_of;
+use crate::execution::expression::{kind_of, needs_row_order};
 use crate::execution::vector_sort::keys::{KeyPlan, default_equality, default_operators};
 use crate::execution::vector_sort::path::unsorted;
 use crate::execution::{memory, settings};
@@ -153,8 +153,8 @@ fn limit(root: Planner) -> Option<i32> {
 
 /// The columns of a path that the clauses sort by, if all use their type's default order.
 fn sort_columns(order: NodeList, child: Ref<Path>) -> Option<Vec<SortColumn>> {
-    // setrefs.c would map equal volatile expressions to the same column.
-    if output_of(child).node()?.is_volatile() {
+    // setrefs.c would map equal volatile expressions to the same column. A single `random()` has no equal.
+    if needs_row_order(output_of(child).node()?) {
         return None;
     }
     let column = |key: KeyPlan| {

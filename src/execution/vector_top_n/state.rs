@@ -77,6 +77,8 @@ pub struct State {
     pub pass: Pass,
     /// Whether PostgreSQL's sort gets all rows from the beginning.
     pub sorts_all: bool,
+    /// Whether the child calls `random()`, so that its keys must be computed for all rows.
+    pub has_draws: bool,
     /// Receives all rows once the candidates exceed the memory limit.
     pub sorter: Option<Sorter>,
     pub sort_keys: Vec<pg::sort::SortKey>,
@@ -168,8 +170,11 @@ impl State {
         let is_key = |column: usize| key_columns.contains(&column);
         // Keys after the leading exact ones mostly break ties, so they are computed only for the remaining candidates.
         let exact = self.keys.iter().take_while(|key| matches!(key.way, KeyOrder::Exact(_))).count();
-        let leading =
-            if exact > 0 && matches!(self.goal, Goal::First(_)) { &key_columns[..exact] } else { &key_columns[..] };
+        let leading = if exact > 0 && !self.has_draws && matches!(self.goal, Goal::First(_)) {
+            &key_columns[..exact]
+        } else {
+            &key_columns[..]
+        };
         while let Some(mut batch) = self.source.next_of(&|column| leading.contains(&column))? {
             check_for_interrupts();
             if leading.len() < key_columns.len() {
