@@ -1,6 +1,11 @@
 //! Numerics as scaled 128-bit integers, with PostgreSQL's result scales.
 
+mod logarithm;
+mod square_root;
+mod stored;
+
 use orochi_encoding::NumericParts;
+pub use stored::{ScaledNumerics, StoredNumerics};
 
 /// The powers of ten that fit an `i128`.
 pub const POWERS: [u128; 39] = {
@@ -11,6 +16,16 @@ pub const POWERS: [u128; 39] = {
         exponent += 1;
     }
     powers
+};
+/// The largest magnitudes that can be multiplied by [`POWERS`].
+const MAX_SCALABLE: [u128; 39] = {
+    let mut limits = POWERS;
+    let mut exponent = 0;
+    while exponent < limits.len() {
+        limits[exponent] = i128::MAX as u128 / POWERS[exponent];
+        exponent += 1;
+    }
+    limits
 };
 pub const MAX_SCALE: i32 = 38;
 /// PostgreSQL's `NUMERIC_MIN_SIG_DIGITS`.
@@ -49,7 +64,7 @@ impl Rounding {
 }
 
 /// `value` divided by ten to the power of `scale`, which is also the display scale. Operations return `None` on overflow.
-#[derive(Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct Wide {
     pub value: i128,
     pub scale: i32,
@@ -59,7 +74,7 @@ impl Wide {
     #[inline(always)]
     fn signed(is_negative: bool, magnitude: u128, scale: i32) -> Option<Self> {
         let value = i128::try_from(magnitude).ok()?;
-        Some(Self { value: if is_negative { -value } else { value }, scale })
+        Some(Self { value: if is_negative { value.wrapping_neg() } else { value }, scale })
     }
 
     /// Two words: 120 bits of value and 8 of scale.
@@ -176,7 +191,10 @@ impl Wide {
     /// The integer at a scale that is not smaller.
     #[inline(always)]
     pub fn at_scale(self, scale: i32) -> Option<i128> {
-        if scale == self.scale { Some(self.value) } else { self.value.checked_mul(power(scale - self.scale)? as i128) }
+        // Scales vary from row to row, so a test for equal ones would often be mispredicted.
+        let places = scale.wrapping_sub(self.scale) as usize;
+        (self.value.unsigned_abs() <= *MAX_SCALABLE.get(places)?)
+            .then(|| self.value.wrapping_mul(POWERS[places] as i128))
     }
 
     /// Applies an operation to both integers at the larger scale.
@@ -186,6 +204,24 @@ impl Wide {
         Some(Self { value: apply(self.at_scale(scale)?, other.at_scale(scale)?)?, scale })
     }
 
+    #[inline(always)]
+    pub fn multiply(self, other: Self) -> Option<Self> {
+        // An unsigned product is much cheaper to check for overflow.
+        let magnitude = self.value.unsigned_abs().checked_mul(other.value.unsigned_abs())?;
+        Self::signed((self.value ^ other.value) < 0, magnitude, self.scale + other.scale)
+    }
+
+    /// The weight of the first base-10,000 digit.
+    #[inline(always)]
+    fn weight(self) -> Option<i32> {
+        let magnitude = self.value.unsigned_abs();
+        if magnitude == 0 {
+            return Some(0);
+        }
+        let estimate = ((128 - magnitude.leading_zeros() as i32) * 1233) >> 12;
+        Some((estimate - i32::from(magnitude < power(estimate)?) - self.scale) >> 2)
+    }
+
     /// The weight and value of the first base-10,000 digit.
     #[inline(always)]
     fn leading_digit(self) -> Option<(i32, u128)> {
@@ -193,8 +229,7 @@ impl Wide {
         if magnitude == 0 {
             return Some((0, 0));
         }
-        let estimate = ((128 - magnitude.leading_zeros() as i32) * 1233) >> 12;
-        let weight = (estimate - i32::from(magnitude < power(estimate)?) - self.scale) >> 2;
+        let weight = self.weight()?;
         let exponent = self.scale + 4 * weight;
         Some((weight, quotient(magnitude * power((-exponent).max(0))?, power(exponent.max(0))?)))
     }
@@ -224,6 +259,18 @@ impl Wide {
         let magnitude = quotient(self.value.unsigned_abs() + rounding.bias(is_negative, unit), unit);
         Some(Self::signed(is_negative, magnitude, scale)?.value)
     }
+}
+
+/// Values of all magnitudes and scales, many with trailing zeros. They are the same each time.
+#[cfg(test)]
+fn random_values(count: u64) -> impl Iterator<Item = Wide> {
+    (0..count).map(|number| {
+        let random = |stream| xxhash_rust::xxh3::xxh3_128_with_seed(&number.to_le_bytes(), stream);
+        let digits = random(0) as usize % 38;
+        let unit = if random(1) % 2 == 0 { 1 } else { POWERS[random(2) as usize % (digits + 1)] };
+        let magnitude = (random(3) % POWERS[digits + 1] / unit * unit) as i128;
+        Wide { value: if random(4) % 3 == 0 { -magnitude } else { magnitude }, scale: (random(5) % 33) as i32 }
+    })
 }
 
 #[cfg(test)]

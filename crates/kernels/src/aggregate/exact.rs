@@ -6,6 +6,7 @@ use super::sum_states::{Sum, SumStates};
 use super::wide_decimal;
 use super::wire::{Reader, put};
 use crate::batch::{Column, Decimals, MAX_ROWS, Operand, Values};
+use crate::wide::{ScaledNumerics, StoredNumerics};
 use orochi_encoding::{Decimal, Selection};
 use orochi_simd::kernel;
 use std::cmp::Ordering;
@@ -112,26 +113,82 @@ impl Sums {
                 self.add_each(values, decimals.scale, rows, groups, server)?;
             }
             (Values::Bytes(bytes), _) => {
-                let (sums, contents) = (self.sums.widened()?, bytes.contents());
-                let mut others = Selection::none();
-                for row in rows.iter() {
-                    let parsed = wide_decimal::parse(contents.value(bytes.entry(column.place(row))));
-                    if !parsed.is_some_and(|(value, scale)| sums[members.of(row) as usize].add(value, scale, scale, 1))
-                    {
-                        others.insert(row);
-                    }
-                }
-                for row in others.iter() {
-                    let numeric = bytes.value(bytes.entry(column.place(row)));
-                    match wide_decimal::parse(numeric) {
+                let value = |row| bytes.value(bytes.entry(column.place(row)));
+                let is_packed = rows.at_or_after(0).and_then(|row| wide_decimal::parse_packed(value(row))).is_some();
+                let remaining = if is_packed {
+                    self.add_packed(column, rows, members)?
+                } else {
+                    self.add_stored(column, rows, members, server)?
+                };
+                for row in remaining.iter() {
+                    match wide_decimal::parse(value(row)) {
                         Some((value, scale)) => self.put(members.of(row), value, scale, scale, 1, server)?,
-                        None => self.put_other(members.of(row), numeric, 1, server)?,
+                        None => self.put_other(members.of(row), value(row), 1, server)?,
                     }
                 }
             }
             (Values::Truth(_), _) => {}
         }
         Ok(())
+    }
+
+    /// Adds the results of 128-bit arithmetic. Returns the rows that it could not add.
+    fn add_packed(
+        &mut self,
+        column: &Column,
+        rows: &Selection,
+        members: Members<'_>,
+    ) -> Result<Selection, OutOfMemory> {
+        let Some(bytes) = column.bytes().filter(|bytes| bytes.codes.is_none() && !column.same) else {
+            return Ok(*rows);
+        };
+        let (sums, data) = (self.sums.widened()?, bytes.memory.as_slice());
+        let mut remaining = Selection::none();
+        let mut scale = 0;
+        for row in rows.iter() {
+            let tail = data.get(bytes.starts[row] as usize..).unwrap_or_default();
+            let Some((value, shown)) = wide_decimal::parse_packed(tail) else {
+                remaining.insert(row);
+                continue;
+            };
+            // Shifting every value to the largest scale so far avoids an unpredictable branch.
+            scale = shown.max(scale);
+            match wide_decimal::shifted(value, scale - shown) {
+                Some(value) if sums[members.of(row) as usize].add(value, scale, shown, 1) => {}
+                _ => remaining.insert(row),
+            }
+        }
+        Ok(remaining)
+    }
+
+    /// Adds numerics in PostgreSQL's format. Returns the rows that it could not add.
+    fn add_stored(
+        &mut self,
+        column: &Column,
+        rows: &Selection,
+        members: Members<'_>,
+        server: &mut dyn Server,
+    ) -> Result<Selection, OutOfMemory> {
+        let Some(numerics) = StoredNumerics::read(column, rows) else { return Ok(*rows) };
+        let (numerics, scale) = numerics.decode_aligned();
+        if let Members::One(group) = members {
+            let readable = rows.and(&StoredNumerics::readable(&numerics.lower));
+            if let Some(shown) = readable.iter().map(|row| numerics.display_scale(row)).max() {
+                let [upper, lower] =
+                    [&numerics.upper, &numerics.lower].map(|half| total(Operand::Each(half), &readable));
+                self.put(group, ScaledNumerics::combine(upper, lower), scale, shown, readable.count() as u64, server)?;
+            }
+            return Ok(rows.and_not(&readable));
+        }
+        let sums = self.sums.widened()?;
+        let mut remaining = Selection::none();
+        for row in rows.iter() {
+            match numerics.integer(row) {
+                Some(value) if sums[members.of(row) as usize].add(value, scale, numerics.display_scale(row), 1) => {}
+                _ => remaining.insert(row),
+            }
+        }
+        Ok(remaining)
     }
 
     fn add_each(

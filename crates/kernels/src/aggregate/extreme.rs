@@ -9,6 +9,7 @@ use super::wide_decimal::compare_scaled;
 use super::wire::Reader;
 use super::{OutOfMemory, grow};
 use crate::batch::{Column, Kind, MAX_ROWS, Operand, Values, content, double, double_order, float4};
+use crate::wide::StoredNumerics;
 use orochi_encoding::{Decimal, Selection, canonical_numeric};
 use orochi_simd::kernel;
 use std::cmp::Ordering;
@@ -68,19 +69,22 @@ pub struct Extremes {
     bytes: usize,
     /// `Some(None)` once it has given up.
     ranks: Option<Option<Box<RankFilter>>>,
+    /// The best abbreviated key of each group's wide numerics, complemented for `min`. Empty until there are such values.
+    best_keys: Vec<i64>,
 }
 
 impl Extremes {
     /// The greatest values, or the least.
     pub fn new(greatest: bool, order: Order) -> Self {
         let wanted = if greatest { Ordering::Greater } else { Ordering::Less };
-        Self { wanted, order, kept: Vec::new(), bytes: 0, ranks: None }
+        Self { wanted, order, kept: Vec::new(), bytes: 0, ranks: None, best_keys: Vec::new() }
     }
 
     /// Bytes held.
     pub fn memory(&self) -> usize {
         self.kept.capacity() * size_of::<OwnedValue>()
             + self.bytes
+            + self.best_keys.capacity() * size_of::<i64>()
             + self.ranks.iter().flatten().map(|ranks| ranks.memory()).sum::<usize>()
     }
 
@@ -177,7 +181,11 @@ impl Extremes {
             let is_rowwise = decimals.shown.is_some() || matches!(members, Members::Each(_));
             return is_rowwise.then(|| rows.filter(|row| !is_beaten(row)));
         }
-        let bytes = column.bytes().filter(|bytes| bytes.codes.is_some() || column.same)?;
+        let bytes = column.bytes()?;
+        if bytes.codes.is_none() && !column.same {
+            let numerics = if order == Order::Numeric { StoredNumerics::read(column, rows) } else { None };
+            return self.numeric_candidates(&numerics?.order_keys(), rows, members);
+        }
         let ranks = self.ranks.get_or_insert_with(|| Some(Box::new(RankFilter::new(Kind::Bytes(bytes.physical)))));
         let candidates = ranks.as_mut()?.candidates(column, rows, members, self.kept.len(), &mut |a, b| {
             let ordering = compare(order, Candidate::Bytes(a), Candidate::Bytes(b), aggregate, server);
@@ -185,6 +193,25 @@ impl Extremes {
         });
         ranks.take_if(|_| candidates.is_none());
         candidates
+    }
+
+    /// The rows that have the best abbreviated key of their group so far, and those without a key.
+    fn numeric_candidates(&mut self, keys: &[i64], rows: &Selection, members: Members<'_>) -> Option<Selection> {
+        grow(&mut self.best_keys, self.kept.len(), i64::MIN).ok()?;
+        let best_keys = self.best_keys.as_mut_slice();
+        let flip = -i64::from(self.wanted.is_lt());
+        let readable = rows.and(&StoredNumerics::readable(keys));
+        let mut improving = Selection::none();
+        for row in readable.iter() {
+            let best = &mut best_keys[members.of(row) as usize];
+            if keys[row] ^ flip >= *best {
+                *best = keys[row] ^ flip;
+                improving.insert(row);
+            }
+        }
+        // In sorted input, each row improves on the one before it.
+        let best = improving.filter(|row| keys[row] ^ flip == best_keys[members.of(row) as usize]);
+        Some(best.or(&rows.and_not(&readable)))
     }
 
     /// Hands out the best word of each run of rows that belong to one group.

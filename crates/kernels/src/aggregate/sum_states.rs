@@ -4,7 +4,6 @@ use super::members::prefetch_states;
 use super::wide_decimal::shifted;
 use super::{OutOfMemory, grow};
 use orochi_encoding::Selection;
-use std::cmp::Ordering;
 use std::ops::Range;
 
 /// A sum as an integer with decimal places, of so many values.
@@ -21,14 +20,23 @@ impl Sum {
     /// Adds; false if the sum might not fit.
     #[inline(always)]
     pub fn add(&mut self, value: i128, scale: u8, shown: u8, count: u64) -> bool {
-        let (own, other) = match scale.cmp(&self.scale) {
-            Ordering::Equal => (Some(self.total), Some(value)),
-            Ordering::Less => (Some(self.total), shifted(value, self.scale - scale)),
-            Ordering::Greater => (shifted(self.total, scale - self.scale), Some(value)),
-        };
-        let Some(total) = own.zip(other).and_then(|(own, other)| own.checked_add(other)) else { return false };
-        *self = Sum { total, count: self.count + count, scale: self.scale.max(scale), shown: self.shown.max(shown) };
+        let value = if scale == self.scale { Some(value) } else { self.align(value, scale) };
+        let Some(total) = value.and_then(|value| self.total.checked_add(value)) else { return false };
+        self.total = total;
+        self.count += count;
+        self.shown = self.shown.max(shown);
         true
+    }
+
+    /// Brings the sum and a value to the larger of their scales, and returns the value.
+    #[inline(always)]
+    fn align(&mut self, value: i128, scale: u8) -> Option<i128> {
+        if scale < self.scale {
+            return shifted(value, self.scale - scale);
+        }
+        self.total = shifted(self.total, scale - self.scale)?;
+        self.scale = scale;
+        Some(value)
     }
 }
 

@@ -1,6 +1,5 @@
 //! Reads numerics that exceed 64 bits, such as quotients, as scaled 128-bit integers.
 
-use crate::batch::mixed_scales::POWERS;
 use crate::wide::Wide;
 use std::cmp::Ordering;
 
@@ -12,10 +11,15 @@ const MAX_DIGITS: u32 = 32;
 /// The integer and its scale; `None` for NaN, infinity and values with too many digits.
 #[inline(always)]
 pub fn parse(numeric: &[u8]) -> Option<(i128, u8)> {
-    if let Some(bits) = numeric.strip_prefix(&SUMMAND_HEADER.to_le_bytes()).and_then(<[u8]>::first_chunk) {
-        return Some((i128::from_le_bytes(*bits) >> 8, bits[0]));
-    }
-    parse_digits(numeric)
+    parse_packed(numeric).or_else(|| parse_digits(numeric))
+}
+
+/// The same for a value at the start of `bytes`, if it has a [`SUMMAND_HEADER`].
+#[inline(always)]
+pub fn parse_packed(bytes: &[u8]) -> Option<(i128, u8)> {
+    let (header, rest) = bytes.split_first_chunk()?;
+    let bits = rest.first_chunk()?;
+    if i64::from_le_bytes(*header) == SUMMAND_HEADER { Some((i128::from_le_bytes(*bits) >> 8, bits[0])) } else { None }
 }
 
 fn parse_digits(numeric: &[u8]) -> Option<(i128, u8)> {
@@ -26,11 +30,7 @@ fn parse_digits(numeric: &[u8]) -> Option<(i128, u8)> {
 /// `value` times a power of ten, unless that overflows.
 #[inline(always)]
 pub fn shifted(value: i128, places: u8) -> Option<i128> {
-    match (i64::try_from(value), POWERS.get(usize::from(places))) {
-        (Ok(value), Some(power)) => Some(i128::from(value).wrapping_mul((*power).into())),
-        (_, Some(power)) => value.checked_mul((*power).into()),
-        _ => value.checked_mul(10i128.checked_pow(places.into())?),
-    }
+    Wide { value, scale: 0 }.at_scale(places.into())
 }
 
 /// Compares two integers with their scales.

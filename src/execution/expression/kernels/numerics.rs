@@ -1,4 +1,4 @@
-//! Numeric division, rounding and casts, and arithmetic that exceeds 64 bits.
+//! Numeric division, rounding, roots, logarithms and casts, and arithmetic that exceeds 64 bits.
 //!
 //! Results that do not fit `Decimals` pass between these kernels *packed*, as two words per row. Other consumers get them [`unpacked`].
 
@@ -6,24 +6,23 @@ use super::{Arguments, Kernel, kernel};
 use crate::execution::expression::datums::{VARLENA, owned_bytes};
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys;
-use orochi_encoding::Decimal;
+use orochi_encoding::{Decimal, Selection};
 use orochi_kernels::aggregate::SUMMAND_HEADER;
 use orochi_kernels::batch::{
-    Bytes, Column, Comparison, Decimals, Kind, Operand, Values, double, double_word, each, float4,
+    Bytes, Column, Comparison, Decimals, Kind, Operand, Values, compare_words, double, double_word, each, float4,
 };
-use orochi_kernels::wide::{QUOTIENT_DIGITS, Rounding, Wide, power};
+use orochi_kernels::wide::{QUOTIENT_DIGITS, Rounding, ScaledNumerics, StoredNumerics, Wide, power};
 use std::rc::Rc;
 
 /// PostgreSQL rounds a quotient to at least 16 digits. For a smaller dividend, that cannot move it onto or across a half or a whole number.
 const MAX_EXACT_DIVIDEND: u64 = 10u64.pow(16);
 
 /// A numeric argument in any representation.
-#[derive(Clone, Copy)]
 pub enum Numerics<'a> {
     Uniform(Operand<'a>, i32),
     Mixed(&'a Decimals),
     Packed(&'a [[i64; 2]]),
-    Stored(&'a Bytes),
+    Stored(ScaledNumerics, &'a Bytes),
     Constant(Wide),
 }
 
@@ -34,7 +33,8 @@ impl<'a> Numerics<'a> {
             Values::Decimals(decimals) if decimals.shown.is_some() => Self::Mixed(decimals),
             Values::Decimals(decimals) => Self::Uniform(column.decimals()?.1, decimals.scale.into()),
             Values::Words(words) => Self::Packed(words.as_chunks().0),
-            Values::Bytes(bytes) => Self::Stored(bytes),
+            Values::Bytes(bytes) if column.same => Self::Constant(Wide::parse(bytes.value(bytes.entry(0)))?),
+            Values::Bytes(bytes) => Self::Stored(StoredNumerics::read(column, arguments.rows)?.decode(), bytes),
             Values::Truth(_) => return None,
         };
         Some(if column.same { Self::Constant(numerics.get(0)?) } else { numerics })
@@ -49,7 +49,10 @@ impl<'a> Numerics<'a> {
                 Wide { value: value.into(), scale: scale.into() }
             }
             Self::Packed(words) => Wide::unpack(words[row]),
-            Self::Stored(bytes) => Wide::parse(bytes.value(bytes.entry(row)))?,
+            Self::Stored(decoded, bytes) => match decoded.get(row) {
+                Some(value) => value,
+                None => Wide::parse(bytes.value(bytes.entry(row)))?,
+            },
             Self::Constant(value) => *value,
         })
     }
@@ -58,7 +61,14 @@ impl<'a> Numerics<'a> {
 impl Arguments<'_> {
     #[inline]
     pub fn map_numerics(&self, mut compute: impl FnMut(usize) -> Option<Wide>) -> Option<Values> {
-        let packed = self.map(|row| compute(row)?.pack());
+        let mut packed = vec![[0; 2]; self.len];
+        for row in self.rows.iter() {
+            // `Self::map` would merge both cases in memory, and stall on copying two words as one.
+            match compute(row).and_then(Wide::pack) {
+                Some([low, high]) => (packed[row][0], packed[row][1]) = (low, high),
+                None => self.decline(row),
+            }
+        }
         Some(self.narrowed(&packed).map_or_else(|| Values::Words(packed.into_flattened().into()), Values::Decimals))
     }
 
@@ -96,17 +106,17 @@ pub fn of_function(function: u32) -> Option<Kernel> {
     match function {
         pg_sys::F_NUMERIC_ADD => binary(|a, b| a.aligned(b, i128::checked_add)),
         pg_sys::F_NUMERIC_SUB => binary(|a, b| a.aligned(b, i128::checked_sub)),
-        pg_sys::F_NUMERIC_MUL => {
-            binary(|a, b| Some(Wide { value: a.value.checked_mul(b.value)?, scale: a.scale + b.scale }))
-        }
+        pg_sys::F_NUMERIC_MUL => binary(Wide::multiply),
         pg_sys::F_NUMERIC_DIV => {
             let mut general = binary(Wide::divide)?;
             kernel(move |arguments| divide_decimals(arguments).or_else(|| general(arguments)))
         }
         pg_sys::F_NUMERIC_MOD | pg_sys::F_MOD_NUMERIC_NUMERIC => binary(|a, b| a.aligned(b, i128::checked_rem)),
-        pg_sys::F_NUMERIC_ABS | pg_sys::F_ABS_NUMERIC => unary(|a| Wide { value: a.value.abs(), ..a }),
-        pg_sys::F_NUMERIC_UMINUS => unary(|a| Wide { value: -a.value, ..a }),
-        pg_sys::F_SIGN_NUMERIC => unary(|a| Wide { value: a.value.signum(), scale: 0 }),
+        pg_sys::F_NUMERIC_ABS | pg_sys::F_ABS_NUMERIC => unary(|a| Some(Wide { value: a.value.abs(), ..a })),
+        pg_sys::F_NUMERIC_UMINUS => unary(|a| Some(Wide { value: -a.value, ..a })),
+        pg_sys::F_SIGN_NUMERIC => unary(|a| Some(Wide { value: a.value.signum(), scale: 0 })),
+        pg_sys::F_NUMERIC_SQRT | pg_sys::F_SQRT_NUMERIC => unary(Wide::sqrt),
+        pg_sys::F_NUMERIC_LN | pg_sys::F_LN_NUMERIC => unary(Wide::ln),
         pg_sys::F_NUMERIC_LT => compare(Comparison::Less),
         pg_sys::F_NUMERIC_LE => compare(Comparison::LessOrEqual),
         pg_sys::F_NUMERIC_EQ => compare(Comparison::Equal),
@@ -137,10 +147,10 @@ fn ignoring_display_scale<'a>(arguments: &Arguments<'a>, index: usize) -> Option
     }
 }
 
-fn unary(apply: impl Fn(Wide) -> Wide + 'static) -> Option<Kernel> {
+fn unary(apply: impl Fn(Wide) -> Option<Wide> + 'static) -> Option<Kernel> {
     kernel(move |arguments| {
         let values = Numerics::of(arguments, 0)?;
-        arguments.map_numerics(|row| values.get(row).map(&apply))
+        arguments.map_numerics(|row| apply(values.get(row)?))
     })
 }
 
@@ -197,10 +207,37 @@ fn divide_decimals(arguments: &Arguments<'_>) -> Option<Values> {
 
 fn compare(comparison: Comparison) -> Option<Kernel> {
     kernel(move |arguments| {
-        let (left, right) = (ignoring_display_scale(arguments, 0)?, ignoring_display_scale(arguments, 1)?);
+        let (passing, undecided) = compare_keys(comparison, arguments).unwrap_or((Selection::none(), *arguments.rows));
+        if undecided.is_empty() {
+            return Some(Values::Truth(passing));
+        }
+        let remaining = Arguments::new(arguments.columns, &undecided, arguments.len);
+        let (left, right) = (ignoring_display_scale(&remaining, 0)?, ignoring_display_scale(&remaining, 1)?);
         let difference = |row| left.get(row)?.aligned(right.get(row)?, i128::checked_sub);
-        arguments.map_truth(|row| Some(comparison.holds(difference(row)?.value.cmp(&0))))
+        let holds = |row| match difference(row) {
+            Some(difference) => comparison.holds(difference.value.cmp(&0)),
+            None => arguments.decline(row),
+        };
+        Some(Values::Truth(passing.or(&undecided.filter(holds))))
     })
+}
+
+/// Compares stored numerics with each other or a constant by their abbreviated keys. Returns the rows that pass, and those that remain undecided.
+fn compare_keys(comparison: Comparison, arguments: &Arguments<'_>) -> Option<(Selection, Selection)> {
+    if !arguments.columns.iter().all(|column| column.same || column.bytes().is_some()) {
+        return None;
+    }
+    let len = arguments.rows.before(arguments.len)? + 1;
+    let keys_of = |index: usize| match &arguments.columns[index] {
+        column if column.same => Some(vec![Numerics::of(arguments, index)?.get(0)?.order_key(); len]),
+        column => Some(StoredNumerics::read(column, arguments.rows)?.order_keys()),
+    };
+    let (left, right) = (keys_of(0)?, keys_of(1)?);
+    let by_keys = |comparison| compare_words(comparison, Operand::Each(&left), Operand::Each(&right), len);
+    let tied = by_keys(Comparison::Equal).filter(|row| left[row] & 1 == 1);
+    let decided =
+        arguments.rows.and_not(&tied).and(&StoredNumerics::readable(&left)).and(&StoredNumerics::readable(&right));
+    Some((by_keys(comparison).and(&decided), arguments.rows.and_not(&decided)))
 }
 
 fn width_bucket(arguments: &Arguments<'_>) -> Option<Values> {
