@@ -71,6 +71,22 @@ def test_inputs_that_keep_their_rows(twins):
           f"SELECT count(*) {JOIN} GROUP BY a.id")
 
 
+def test_nondeterministic_collation(twins):
+    ok(twins, "CREATE COLLATION caseless (provider = icu, locale = 'und-u-ks-level2', deterministic = false)")
+    make_twins(twins, f"SELECT k, x, t COLLATE caseless FROM ({ROWS}) s")
+    check(twins, 2, "SELECT count(*), sum(a.x) FROM $t a JOIN $t b USING (t)")
+    check(twins, 1, "SELECT count(*), sum(b.x) FROM $t a JOIN $t b USING (k) WHERE ascii(a.t) > 90 + b.k")
+    check(twins, 0, 'SELECT count(*), sum(b.x) FROM $t a JOIN $t b ON a.k = b.k AND a.t = b.t COLLATE "C"')
+
+
+def test_virtual_columns_can_fail(twins):
+    if twins.server_version < 180000:
+        pytest.skip("virtual generated columns exist from PostgreSQL 18 on")
+    for table in "vh":
+        ok(twins, f"ALTER TABLE {table} ADD inverse int GENERATED ALWAYS AS (100 / z) VIRTUAL")
+    check(twins, 0, f"SELECT sum(a.inverse) {JOIN}")
+
+
 def test_joined_rows_still_guard_expressions(twins):
     check(twins, 2, f"SELECT sum(100 / a.z), max(b.g / a.z) {JOIN} GROUP BY 10 / a.z", f"SELECT sum(100 / a.g) FILTER (WHERE a.g > 0) {JOIN}")
     check_same(twins, f"SELECT sum(100 / a.g) {JOIN}")
@@ -100,6 +116,11 @@ def test_privileges_and_policies(twins):
         assert perform(twins, sql.replace("$t", "v")).error[0] == "42501"
         ok(twins, "RESET ROLE; GRANT SELECT (p) ON v, h TO eager_reader; SET ROLE eager_reader")
         check(twins, 2, sql)
+        ok(twins, f"RESET ROLE; PREPARE average AS SELECT avg(b.p) {JOIN}".replace("$t", "v"))
+        ok(twins, "REVOKE EXECUTE ON FUNCTION avg(numeric) FROM PUBLIC; EXECUTE average; SET ROLE eager_reader")
+        assert perform(twins, "EXECUTE average").error[0] == "42501"
+        ok(twins, "RESET ROLE; REVOKE EXECUTE ON FUNCTION sum(numeric) FROM PUBLIC; SET ROLE eager_reader")
+        check(twins, 0, f"SELECT count(*) {JOIN}")
     finally:
         ok(twins, "RESET ROLE; DROP OWNED BY eager_reader; DROP ROLE eager_reader")
 

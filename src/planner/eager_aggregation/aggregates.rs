@@ -9,9 +9,26 @@ use crate::pg::catalog::{self, BuiltinType, types};
 use crate::pg::node::infallible::{is_exact, is_infallible, name_of};
 use crate::pg::node::{NodeList, NodeRef, Ref, bigint, build, case_when, child, construct, copy_with, make, nodes};
 use crate::pg::pg_sys::{self, Aggref, Oid};
+use crate::pg::server::authentication::may_execute;
 
 /// `AGGKIND_NORMAL` of catalog/pg_aggregate.h.
 const NORMAL: u8 = b'n';
+
+/// The functions that splitting can add to a query.
+const ADDED_FUNCTIONS: [u32; 12] = [
+    pg_sys::F_COUNT_,
+    pg_sys::F_COUNT_ANY,
+    pg_sys::F_SUM_INT2,
+    pg_sys::F_SUM_INT4,
+    pg_sys::F_SUM_INT8,
+    pg_sys::F_SUM_NUMERIC,
+    pg_sys::F_NUMERIC_MUL,
+    pg_sys::F_NUMERIC_DIV,
+    pg_sys::F_NUMERIC_INT2,
+    pg_sys::F_NUMERIC_INT4,
+    pg_sys::F_NUMERIC_INT8,
+    pg_sys::F_INT8_NUMERIC,
+];
 
 /// The grouped inputs of a query.
 pub trait Inputs<'a> {
@@ -27,9 +44,15 @@ enum Total {
     Count,
 }
 
+/// Whether the current user may call the functions that replace aggregates.
+pub fn may_split() -> bool {
+    ADDED_FUNCTIONS.into_iter().all(|function| may_execute(function.into()))
+}
+
 /// The expression that replaces an aggregate call; `None` if it needs every joined row.
 pub fn split<'a>(call: Ref<Aggref>, inputs: &mut impl Inputs<'a>) -> Option<NodeRef> {
-    if !catalog::is_builtin(call.aggfnoid) || call.aggkind as u8 != NORMAL {
+    // The executor checks privileges only for the aggregates that remain.
+    if !catalog::is_builtin(call.aggfnoid) || call.aggkind as u8 != NORMAL || !may_execute(call.aggfnoid) {
         return None;
     }
     let name = name_of(call.aggfnoid);

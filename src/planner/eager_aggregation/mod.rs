@@ -20,7 +20,7 @@ mod rewrite;
 
 use super::settings;
 use crate::cluster::metadata::map;
-use crate::pg::node::{Ref, field, nodes};
+use crate::pg::node::{Ref, field, nodes, set};
 use crate::pg::pg_sys::{PlannedStmt, Query};
 
 /// Plans a copy of a query; `None` if that fails.
@@ -40,7 +40,10 @@ pub fn may_concern(query: Ref<Query>) -> bool {
 
 /// A plan that aggregates below joins, if it is clearly cheaper than `plan`. The statement must be unplanned, and lock no rows.
 pub fn cheaper_plan(statement: Ref<Query>, plan: Ref<PlannedStmt>, plan_query: PlanQuery) -> Option<Ref<PlannedStmt>> {
-    if !estimates::has_expanding_join(plan) || !statement.levels().into_iter().any(may_concern) {
+    if !estimates::has_expanding_join(plan)
+        || !statement.levels().into_iter().any(may_concern)
+        || !aggregates::may_split()
+    {
         return None;
     }
     let copy = statement.copy();
@@ -55,7 +58,10 @@ pub fn cheaper_plan(statement: Ref<Query>, plan: Ref<PlannedStmt>, plan_query: P
     if !is_changed {
         return None;
     }
-    plan_query(copy).filter(|other| estimates::is_clearly_cheaper(*other, plan))
+    let rewritten = plan_query(copy).filter(|other| estimates::is_clearly_cheaper(*other, plan))?;
+    // Another role may lack EXECUTE on the aggregates that were replaced.
+    set!(rewritten, dependsOnRole = true);
+    Some(rewritten)
 }
 
 /// A copy of a level in which all inputs with enough duplicates are grouped.
