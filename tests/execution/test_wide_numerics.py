@@ -7,6 +7,7 @@ import pytest
 from harness import settings
 from harness.differential import check_same, make_twins
 from harness.session import ok
+from harness.vectorized import nodes
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables")
 
@@ -32,9 +33,11 @@ def load(session):
     ok(session, "INSERT INTO h SELECT * FROM h WHERE i < 60; INSERT INTO v SELECT * FROM v WHERE i < 60")
 
 
-def batched(expression):
-    """An aggregate makes the scan evaluate the expression on batches."""
-    return f"SELECT i, min(({expression})::text) FROM $t GROUP BY i"
+def check_expression(session, expression):
+    """A vectorized aggregate evaluates its argument on batches."""
+    sql = f"SELECT i, min(({expression})::text) FROM $t GROUP BY i"
+    assert nodes(session, sql.replace("$t", "v"))[0].get("Custom Plan Provider") == "VectorAggregate", sql
+    check_same(session, sql)
 
 
 def test_filters_and_aggregates(session):
@@ -54,11 +57,11 @@ def test_filters_and_aggregates(session):
 def test_arithmetic(session):
     load(session)
     for expression in ("a + z", "d - a", "a * f", "z * d", "d / 3", "-a", "round(d, 2)", "s * 2 + z"):
-        check_same(session, batched(expression))
+        check_expression(session, expression)
 
 
 def test_roots_and_logarithms(session):
     load(session)
     for function in ("sqrt", "ln"):
         for argument in ("p", "f", "abs(d) + 0.001", "1 + z / 1000", "i::numeric", "abs(s) + 1", "a", "0 * f"):
-            check_same(session, batched(f"{function}({argument})"))
+            check_expression(session, f"{function}({argument})")
