@@ -1,4 +1,4 @@
-//! Writes the batches of INSERT ... SELECT and CREATE TABLE AS straight into a columnar table's write buffer.
+//! Writes the batches of INSERT ... SELECT and CREATE TABLE AS straight into a columnar table's write buffer, or into a heap's pages.
 //!
 //! The vectorized node below the insertion still returns each row that needs more: the first, those for the row store, and those of a batch
 //! that violates NOT NULL. PostgreSQL inserts these as usual, and reports the errors.
@@ -9,6 +9,7 @@ use super::expression::Datums;
 use super::node_map::NodeMap;
 use super::{append_input, batch_bytes, settings};
 use crate::columnar::{am, write::insert};
+use crate::pg::access::heap_batch::{HeapBatch, Statement};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::interception;
 use crate::pg::executor::{ExecNode, Slot, SlotKind};
@@ -18,6 +19,7 @@ use crate::pg::pg_sys::{self, CmdType, CommandDest, ModifyTableState, Oid, PlanS
 use crate::pg::transaction::ids::Cid;
 use crate::pg::{LockMode, OpenRel, Rel, check_for_interrupts};
 use orochi_encoding::Selection;
+use orochi_kernels::batch::Column;
 use pgrx::pg_guard;
 
 thread_local! {
@@ -53,11 +55,29 @@ pub unsafe extern "C-unwind" fn attach(query: *mut QueryDesc) {
     if items!(plan.targetlist, TargetEntry).any(|entry| entry.resjunk) {
         return;
     }
-    for node in append_input::append(input).map_or_else(|| vec![input], |append| append.members().collect()) {
+    let statement = match field!(query.dest).map(|to| to.mydest) {
+        _ if query.operation == CmdType::CMD_INSERT => Statement::Insert,
+        Some(CommandDest::DestTransientRel) => Statement::Refresh,
+        _ => Statement::CreateTable,
+    };
+    let members = append_input::append(input).map_or_else(|| vec![input], |append| append.members().collect());
+    let is_alone = members.len() == 1;
+    for node in members {
         let Some(source) = VectorNode::producing(node).filter(|_| can_project_plan(node.plan())) else { continue };
         let slot = node.executor().new_slot(node.result_descriptor(), SlotKind::Virtual);
         let batch = Batch { rows: Selection::none(), len: 0, columns: Vec::new() };
-        let loader = Loader { node, source, slot, target, batch, values: Vec::new(), tries_batch: false };
+        let loader = Loader {
+            node,
+            source,
+            slot,
+            target,
+            batch,
+            values: Vec::new(),
+            tries_batch: false,
+            statement,
+            is_alone,
+            heap: None,
+        };
         NodeMap::insert(&LOADERS, node, loader);
         // SAFETY: the node is Orochi's own and has not run. Its parent does not project, so it accepts any type of slot.
         unsafe { interception::wrap(node, execute) };
@@ -72,7 +92,7 @@ enum Target {
 }
 
 fn accepts_batches(table: Rel) -> bool {
-    am::is_columnar(table) && insert::accepts_columns(table)
+    (am::is_columnar(table) || table.is_heap()) && insert::accepts_columns(table)
 }
 
 /// The node whose rows a statement only stores and counts.
@@ -113,6 +133,11 @@ struct Loader {
     values: Vec<Datums>,
     /// False once the table has declined this batch.
     tries_batch: bool,
+    statement: Statement,
+    /// No other loader writes to the table.
+    is_alone: bool,
+    /// Created for the first batch of a heap.
+    heap: Option<HeapBatch>,
 }
 
 impl Loader {
@@ -122,7 +147,10 @@ impl Loader {
                 check_for_interrupts();
                 reserve::check()?;
                 self.batch.columns.clear();
-                let Some(batch) = self.source.produce(&|_| true)? else { return Ok(None) };
+                let Some(batch) = self.source.produce(&|_| true)? else {
+                    self.heap.take().into_iter().for_each(HeapBatch::finish);
+                    return Ok(None);
+                };
                 self.values = batch.columns.iter().map(|column| Datums::new(column, &batch.rows, batch.len)).collect();
                 (self.batch, self.tries_batch) = (batch, !self.slot.is_empty());
                 continue;
@@ -158,14 +186,28 @@ impl Loader {
         {
             return 0;
         }
-        let by_reference = Vec::from_iter(columns.iter().filter(|column| column.bytes().is_some()).cloned());
-        let rows = Vec::from_iter(batch_bytes::prefix(&by_reference, rows, batch_bytes::MAX_BYTES).iter());
+        // A heap copies only a few rows at a time.
+        let is_measured = |column: &Column| match open.rel().is_heap() {
+            true => batch_bytes::may_be_wide(column),
+            false => column.bytes().is_some(),
+        };
+        let measured = Vec::from_iter(columns.iter().filter(|column| is_measured(column)).cloned());
+        let rows = Vec::from_iter(batch_bytes::prefix(&measured, rows, batch_bytes::MAX_BYTES).iter());
         let values_of = |number: usize| {
             let (nulls, values) = (columns[number].null_rows(), &self.values[number]);
             rows.iter().map(move |row| (!nulls.contains(*row)).then(|| values.get(*row)))
         };
-        // SAFETY: PostgreSQL has inserted an earlier row of the node, so the columns have the table's types.
-        let count = unsafe { insert::insert_columns(open.rel(), cid, rows.len(), values_of) };
+        let count = if open.rel().is_heap() {
+            let (executor, row) = (self.node.executor(), self.node.result_descriptor());
+            let heap = self.heap.get_or_insert_with(|| HeapBatch::new(executor, row, self.statement, self.is_alone));
+            let mut values = Vec::from_iter((0..columns.len()).map(values_of));
+            // SAFETY: PostgreSQL has inserted an earlier row of the node, so the table is locked and has the columns' types.
+            unsafe { heap.insert(open.rel(), cid, rows.len(), &mut values) };
+            rows.len()
+        } else {
+            // SAFETY: PostgreSQL has inserted an earlier row of the node, so the columns have the table's types.
+            unsafe { insert::insert_columns(open.rel(), cid, rows.len(), values_of) }
+        };
         rows[..count].iter().for_each(|row| self.batch.rows.remove(*row));
         self.node.executor().add_processed(count as u64);
         self.node.count_returned(count);

@@ -1,4 +1,6 @@
-"""INSERT ... SELECT and CREATE TABLE AS write batches into columnar tables, with the rows, counts and errors of a heap."""
+"""INSERT ... SELECT and CREATE TABLE AS write batches into columnar tables and heaps, with PostgreSQL's rows, counts and errors."""
+
+import json
 
 import pytest
 
@@ -31,20 +33,34 @@ def count_of(session, sql):
     return cursor.rowcount
 
 
-@pytest.mark.slow
-def test_rows_and_counts(session):
+@pytest.mark.slow(keep=1)
+@pytest.mark.parametrize("target", ["heap", "columnar"])
+def test_rows_and_counts(session, target):
     make_twins(session, ROWS)
     for query in QUERIES:
         for sql in f"CREATE TABLE $t_copy USING $m AS {query}", f"INSERT INTO $t_copy {query}":
-            counts = [count_of(session, sql.replace("$t", table).replace("$m", method)) for table, method in (("v", "columnar"), ("h", "heap"))]
+            counts = [count_of(session, sql.replace("$t", table).replace("$m", method)) for table, method in (("v", target), ("h", "heap"))]
             assert counts[0] == counts[1], sql
         check_same(session, CONTENT)
-        assert not ok(session, "SELECT * FROM orochi.columnar_check('v_copy')")
+        assert target == "heap" or not ok(session, "SELECT * FROM orochi.columnar_check('v_copy')")
         ok(session, "DROP TABLE v_copy, h_copy")
     assert [node["Actual Rows"] for node in nodes(session, "INSERT INTO v TABLE v", True)] == [0, 9000]
 
 
+def check_target(session, method, change):
+    make_twins(session, ROWS)
+    ok(session, f"CREATE TABLE v_copy (LIKE h) USING {method}; CREATE TABLE h_copy (LIKE h) USING heap")
+    errors = []
+    for table in "vh":
+        ok(session, change.replace("$t", table))
+        error = perform(session, f"INSERT INTO {table}_copy SELECT * FROM {table} ORDER BY id").error
+        errors.append(error and error[0])
+    assert errors[0] == errors[1]
+    check_same(session, CONTENT)
+
+
 @pytest.mark.slow(keep=1)
+@pytest.mark.parametrize("method", ["columnar", "heap"])
 @pytest.mark.parametrize("change", [
     "ALTER TABLE $t_copy ALTER gap SET NOT NULL",
     "ALTER TABLE $t_copy ADD CHECK (id <> 7000) NOT VALID",
@@ -56,20 +72,38 @@ def test_rows_and_counts(session):
     "CREATE TABLE $t_ids (id int PRIMARY KEY); INSERT INTO $t_ids SELECT generate_series(1, 8000); ALTER TABLE $t_copy ADD FOREIGN KEY (id) REFERENCES $t_ids",
     "CREATE TABLE $t_all (LIKE h) PARTITION BY RANGE (id); ALTER TABLE $t_all ATTACH PARTITION $t_copy FOR VALUES FROM (0) TO (8000)",
     "ALTER TABLE $t_copy RENAME TO $t_all; CREATE VIEW $t_copy AS SELECT * FROM $t_all WHERE id <> 7000 WITH CHECK OPTION",
+])
+def test_targets(session, method, change):
+    check_target(session, method, change)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("change", [
     "SELECT orochi.columnar_set_options('v_copy', stripe_row_limit => 1500); SET orochi.row_store_rows = 0",
     "SELECT orochi.columnar_set_options('v_copy', order_by => 'small')",
-    "ALTER TABLE $t_copy SET ACCESS METHOD heap",
 ])
-def test_targets(session, change):
+def test_options_of_columnar_targets(session, change):
+    check_target(session, "columnar", change)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["TABLE", "TEMP TABLE", "UNLOGGED TABLE", "MATERIALIZED VIEW"])
+def test_heap_keeps_the_order_and_wide_values(session, kind):
     make_twins(session, ROWS)
-    ok(session, "CREATE TABLE v_copy (LIKE h) USING columnar; CREATE TABLE h_copy (LIKE h) USING heap")
-    errors = []
-    for table in "vh":
-        ok(session, change.replace("$t", table))
-        error = perform(session, f"INSERT INTO {table}_copy SELECT * FROM {table} ORDER BY id").error
-        errors.append(error and error[0])
-    assert errors[0] == errors[1]
+    wide = "CASE WHEN id % 500 = 0 THEN repeat(code::text, 30000) END"
+    check_same(session, f"CREATE {kind} $t_copy USING heap AS SELECT id, note, {wide} AS wide FROM $t ORDER BY id DESC")
     check_same(session, CONTENT)
+    check_same(session, f"CREATE {kind} $t_ids USING heap AS SELECT id FROM $t ORDER BY id DESC")
+    assert ok(session, "SELECT array_agg(id ORDER BY ctid) = array_agg(id ORDER BY id DESC) FROM v_ids") == [("t",)]
+
+
+def test_heap_gets_whole_pages(session):
+    """PostgreSQL inserts only the first batch, with a WAL record for each row."""
+    make_twins(session, "SELECT generate_series(1, 9000) AS id")
+    ok(session, "CREATE TABLE target (id int) USING heap")
+    [[plans]] = ok(session, "EXPLAIN (ANALYZE, WAL, FORMAT JSON) INSERT INTO target TABLE v")
+    assert json.loads(plans)[0]["Plan"]["WAL Records"] < 1200
+    assert ok(session, "SELECT count(*), sum(id) FROM target") == ok(session, "SELECT count(*), sum(id) FROM h")
 
 
 @pytest.mark.slow

@@ -5,6 +5,7 @@ pub(crate) mod formed_tuple;
 pub mod free_space;
 pub mod freeze;
 pub mod heap;
+pub mod heap_batch;
 pub mod heap_rewrite;
 pub mod heap_vacuum;
 pub mod in_place;
