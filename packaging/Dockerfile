@@ -16,7 +16,7 @@ COPY --from=toolchain /usr/local/cargo /usr/local/cargo
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates
 WORKDIR /orochi
 COPY . .
-ARG OROCHI_PROFILE=dist
+ARG OROCHI_PROFILE=release
 ARG DEBFULLNAME
 ARG DEBEMAIL
 RUN scripts/package
