@@ -149,3 +149,6 @@ CREATE FUNCTION orochi.create_table_from(table_name text, location text, options
     RETURNS TABLE (rows bigint, pipeline_id bigint)
     LANGUAGE c AS 'MODULE_PATHNAME', 'create_table_from_wrapper';
 COMMENT ON FUNCTION orochi.create_table_from(text, text, jsonb, text) IS 'creates a table for the data files at a location, and loads them or starts a pipeline';
+
+CREATE FUNCTION orochi_internal.has_single_row(row_count bigint) RETURNS boolean
+    LANGUAGE c STABLE STRICT PARALLEL SAFE AS 'MODULE_PATHNAME', 'has_single_row_wrapper';

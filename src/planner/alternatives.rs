@@ -1,13 +1,13 @@
 //! Plans equivalent forms of a statement and keeps the cheapest. Each stage rewrites the best form of the stage before it.
 
-use super::decorrelation::{self, Form, Planner, is_cheaper};
+use super::decorrelation::{self, Form, Planner, Scope, is_cheaper};
 use super::row_order::may_be_columnar;
 use super::{cte_inlining, cursor_needs, eager_aggregation, settings};
 use crate::execution;
 use crate::execution::heap_planning::is_scanned_in_batches;
 use crate::monitor::counters::{self, Counter};
 use crate::pg::node::{Command, Ref, field};
-use crate::pg::pg_sys::{ParamListInfo, PlannedStmt, Query, RangeTblEntry};
+use crate::pg::pg_sys::{CURSOR_OPT_FAST_PLAN, ParamListInfo, PlannedStmt, Query, RangeTblEntry};
 use pgrx::pg_guard;
 
 /// Planning again takes about this many cost units per range table entry, times a safety factor.
@@ -37,17 +37,16 @@ fn reads_expensive_tables(statement: Ref<Query>) -> bool {
 pub unsafe extern "C-unwind" fn copy_if_any(query: *mut Query) -> *mut Query {
     // SAFETY: the rewriter returns well-formed trees, which live until planning ends.
     let statement = unsafe { Ref::of(query) };
-    let has_aggregates = settings::enable_joined_subqueries() && decorrelation::has_any(statement);
     let levels = statement.levels();
     let entries = || levels.iter().flat_map(|&level| level.entries());
-    let has_others = has_subqueries(&levels) || levels.iter().any(|level| eager_aggregation::may_concern(*level));
     let is_vectorized =
         |entry: Ref<RangeTblEntry>| may_be_columnar(entry) || entry.relation().is_some_and(is_scanned_in_batches);
-    if has_aggregates || (has_others && entries().any(is_vectorized)) {
-        statement.copy().raw()
+    let has_others = if has_subqueries(&levels) {
+        entries().any(is_vectorized) || reads_expensive_tables(statement)
     } else {
-        std::ptr::null_mut()
-    }
+        levels.iter().any(|level| eager_aggregation::may_concern(*level)) && entries().any(is_vectorized)
+    };
+    if has_others { statement.copy().raw() } else { std::ptr::null_mut() }
 }
 
 struct Search {
@@ -79,6 +78,17 @@ impl Search {
             {
                 (self.query, self.form, self.plan) = (query, form, plan);
             }
+        }
+    }
+
+    fn decorrelate(&mut self, scope: Scope) {
+        let (query, is_cursor) = (self.query, self.options & CURSOR_OPT_FAST_PLAN as i32 != 0);
+        for &form in scope.forms() {
+            let Some(other) = decorrelation::rewritten(query, scope, form, is_cursor) else {
+                // The restricted form has the same subqueries as the grouped one.
+                if form == Form::Grouped { break } else { continue }
+            };
+            self.consider(other, Some(form));
         }
     }
 
@@ -118,22 +128,19 @@ pub unsafe extern "C-unwind" fn cheapest(
     let levels = search.query.levels();
     let is_analytical = execution::planning::has_scans() && only_reads(&levels);
     if settings::enable_joined_subqueries() && has_subqueries(&levels) {
-        let original = search.query;
-        // Lookups in heaps are cheap, so a short transaction should not pay for further plans.
-        let is_promising = || is_analytical && search.is_worthwhile() || reads_expensive_tables(original);
-        if decorrelation::has_any(original) && is_promising() {
-            for form in [Form::Lateral, Form::Grouped, Form::Restricted] {
-                if let Some(other) = decorrelation::alternative(original, form) {
-                    search.consider(other, Some(form));
-                }
-            }
+        let is_expensive = reads_expensive_tables(search.query);
+        if is_analytical && search.is_worthwhile() {
+            search.decorrelate(Scope::Lateral);
         }
-        for rewrite in decorrelation::REWRITES {
-            if is_analytical
-                && search.is_worthwhile()
-                && let Some(other) = decorrelation::rewritten(search.query, rewrite)
-            {
-                search.consider(other, search.form);
+        // Lookups in heaps are cheap, so a short transaction should not pay for further plans.
+        if (is_analytical || is_expensive && only_reads(&levels)) && search.is_worthwhile() {
+            search.decorrelate(Scope::Scans);
+        } else if is_expensive {
+            search.decorrelate(Scope::Aggregates);
+        }
+        for scope in [Scope::Others, Scope::SetReturning] {
+            if is_analytical && search.is_worthwhile() {
+                search.decorrelate(scope);
             }
         }
         counters::add(Counter::JoinedSubqueries, u64::from(search.plan.raw() != plan));

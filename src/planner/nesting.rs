@@ -58,7 +58,7 @@ impl Nesting {
     }
 
     /// A query, its subqueries, and transitively those of the CTEs that `follows` accepts.
-    pub fn closure(&self, query: Ref<Query>, follows: fn(Cte) -> bool) -> Vec<Ref<Query>> {
+    pub fn closure(&self, query: Ref<Query>, follows: impl Fn(Cte) -> bool) -> Vec<Ref<Query>> {
         let (mut found, mut visited) = (query.levels(), 0);
         while let Some(&level) = found.get(visited) {
             visited += 1;

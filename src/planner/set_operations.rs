@@ -141,14 +141,18 @@ fn convert(owner: Ref<Query>, tree: NodeRef, depth: i32) -> Ref<Query> {
     let (mut outputs, mut having) = (columns(all), None);
     if let [left, right] = outputs.split_off(types.len())[..] {
         let function = if operation.op == SETOP_EXCEPT { pg_sys::F_INT8MI } else { pg_sys::F_INT8SMALLER };
-        let copies = build::call(function.into(), BuiltinType::Int8.oid(), &[count(left), count(right)]);
+        let copies = build::call(
+            function.into(),
+            BuiltinType::Int8.oid(),
+            &[build::count(Some(left)), build::count(Some(right))],
+        );
         match (operation.all, operation.op) {
             (true, _) => outputs.push(build::call(
                 pg_sys::F_GENERATE_SERIES_INT8_INT8.into(),
                 BuiltinType::Int8.oid(),
                 &[bigint(1), copies],
             )),
-            (false, SETOP_EXCEPT) => having = Some(Strategy::Less.apply(count(right), bigint(1))),
+            (false, SETOP_EXCEPT) => having = Some(Strategy::Less.apply(build::count(Some(right)), bigint(1))),
             (false, _) => having = Some(Strategy::Greater.apply(copies, bigint(0))),
         }
     }
@@ -216,20 +220,4 @@ fn union_all(sides: &[Ref<Query>]) -> Ref<Query> {
     let (query, entries) = (select(sides[0], outputs), NodeList::of(sides.iter().copied().map(subquery_entry)));
     set!(query, setOperations = operation.node(), rtable = entries, jointree = from([], []));
     query
-}
-
-fn count(marker: NodeRef) -> NodeRef {
-    // These are the fields that the parser sets; the planner assigns the others.
-    make!(
-        Aggref,
-        aggfnoid = Oid::from(pg_sys::F_COUNT_ANY),
-        aggtype = BuiltinType::Int8.oid(),
-        aggargtypes = NodeList::of_oids([BuiltinType::Bool.oid()]),
-        args = [marker.as_target(1, "")],
-        aggkind = b'n' as std::ffi::c_char,
-        aggno = -1,
-        aggtransno = -1,
-        location = -1
-    )
-    .node()
 }

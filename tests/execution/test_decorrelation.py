@@ -62,8 +62,8 @@ def test_membership_with_nulls(session):
 
 def test_other_keys_raise_no_errors(session):
     create(session)
-    for subquery in (f"SELECT 1 / (k - 50) {MATCH} ORDER BY id LIMIT 1", f"SELECT sum(1 / (k - 50)) {MATCH}"):
-        assert not is_rewritten(session, f"SELECT * FROM $t_a a, LATERAL ({subquery}) l WHERE a.k * 2 < 100")
+    assert not is_rewritten(session, f"SELECT * FROM $t_a a, LATERAL (SELECT 1 / (k - 50) {MATCH} ORDER BY id LIMIT 1) l WHERE a.k * 2 < 100")
+    assert is_rewritten(session, f"SELECT * FROM $t_a a, LATERAL (SELECT sum(1 / (k - 50)) {MATCH}) l WHERE a.k * 2 < 100")
     assert is_rewritten(session, f"SELECT * FROM $t_a a, LATERAL (SELECT sum(100 / (k - 50)), avg(n::float8) {MATCH}) l WHERE a.k <> 50")
     assert not is_rewritten(session, f"SELECT CASE WHEN k <> 50 THEN (SELECT sum(100 / (k - 50)) {MATCH}) END FROM $t_a a")
     assert not is_rewritten(session, f"SELECT l FROM $t_a a, LATERAL (SELECT s {MATCH} ORDER BY id LIMIT 1) l")
@@ -73,6 +73,7 @@ def test_empty_groups_and_row_order(session):
     create(session)
     for sql in (f"SELECT * FROM $t_a a, LATERAL (SELECT regr_count(n, id) {MATCH}) l",
                 f"SELECT * FROM $t_a a, LATERAL (SELECT rank(5) WITHIN GROUP (ORDER BY id) {MATCH}) l",
-                "SELECT * FROM $t_a a, LATERAL (SELECT count(*) FROM $t_b b WHERE a.k <> ALL ('{}')) l",
                 f"SELECT array_agg(l.id) FROM $t_a a, LATERAL (SELECT id {MATCH} ORDER BY id DESC LIMIT 3) l"):
         assert not is_rewritten(session, sql), sql
+    # This condition is true for NULL.
+    assert is_rewritten(session, "SELECT * FROM $t_a a, LATERAL (SELECT count(*) FROM $t_b b WHERE a.k <> ALL ('{}')) l")

@@ -1,4 +1,4 @@
-"""Correlated aggregates: which are planned as joins, with groups or with lateral subqueries.
+"""Correlated subqueries: which are planned as joins, with groups or with lateral subqueries.
 
 That their results are a heap's is what sql/subqueries.sql, test_query_fuzz.py and test_tpch.py show.
 """
@@ -6,7 +6,7 @@ That their results are a heap's is what sql/subqueries.sql, test_query_fuzz.py a
 import pytest
 
 from harness import settings
-from harness.session import ok
+from harness.session import ok, perform
 from harness.vectorized import configure, metric
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="the planner looks for columnar tables only")
@@ -39,14 +39,52 @@ def test_planned(session):
         assert joined(session, sql), sql
 
 
+def test_every_kind_and_clause(session):
+    """Nothing is left to a subplan. sql/decorrelation.sql compares the results of such queries."""
+    count = "SELECT count(*) FROM v WHERE v.k"
+    steps = "WITH RECURSIVE r (k) AS (SELECT 1 UNION ALL SELECT k + 1 FROM r WHERE k < 400)"
+    queries = (
+        f"SELECT k, sum(n), ({count} = o.k) FROM o GROUP BY k",
+        f"SELECT k FROM o GROUP BY k HAVING count(*) < ({count} < o.k) ORDER BY ({count} = max(o.id))",
+        f"SELECT k, z, ({count} = o.k) FROM o GROUP BY ROLLUP (k, z)",
+        "SELECT k FROM o GROUP BY k ORDER BY (SELECT avg(f) FROM v WHERE v.k = o.k) LIMIT 5",
+        f"{steps} SELECT k, ({count} = r.k) FROM r",
+        f"{steps} SELECT id, (SELECT count(*) FROM r WHERE r.k < v.z) FROM v",
+        "SELECT * FROM o WHERE n >= ALL (SELECT n FROM v WHERE z = 1)",
+        "SELECT t < ANY (SELECT t FROM v WHERE v.k = o.k) FROM o",
+        "SELECT * FROM o WHERE (k, z) NOT IN (SELECT k, z FROM v WHERE v.t = o.t)",
+        "SELECT (SELECT t FROM v WHERE v.id = o.id), ARRAY(SELECT t FROM v WHERE v.k = o.k ORDER BY id) FROM o",
+        f"SELECT ({count} = o.k AND v.n > (SELECT avg(n) FROM v w WHERE w.z = o.z AND EXISTS ({count} = w.k HAVING max(v.id) > o.id))) FROM o",
+        f"SELECT ({count} = o.k AND v.z < h.z) FROM o JOIN h ON h.id = o.id + 1",
+        f"SELECT 5 IN ({count} = o.k UNION SELECT z FROM v WHERE v.id = o.id) FROM o",
+        f"SELECT ({count} < s.k) FROM (SELECT * FROM o ORDER BY n LIMIT 900) s ORDER BY id",
+    )
+    assert not [sql for sql in queries if not joined(session, sql)]
+
+
+@pytest.mark.slow
+def test_lookup_needs_no_further_privileges(session):
+    lookup = "SELECT (SELECT t FROM v WHERE v.id = o.id) FROM o WHERE id < 100"
+    ok(session, "GRANT SELECT (id, t) ON v, o TO pg_monitor; SET ROLE pg_monitor")
+    assert joined(session, lookup) and len(ok(session, lookup)) == 99
+    assert perform(session, lookup.replace("v.id = o.id", "v.id = o.id AND v.z < o.z")).error[0] == "42501"
+    ok(session, "RESET ROLE; REVOKE EXECUTE ON FUNCTION orochi_internal.has_single_row FROM PUBLIC; SET ROLE pg_monitor")
+    assert len(ok(session, lookup)) == 99
+
+
 def test_not_planned(session):
     """Subqueries that could give something else, or nothing but an error; those that are cheaper as they are; and all if the setting says so."""
     subquery = "SELECT * FROM o WHERE n < ({})"
-    without = [subquery.format(f"SELECT {what} FROM v WHERE v.k = o.k") for what in ("max(10 / (z - 3))", "sum(f)", "max(n) FILTER (WHERE v.z < o.z)", "min(v.n + o.n)")]
-    without += [subquery.format(f"SELECT avg(n) FROM v WHERE {condition}") for condition in ("v.k = o.k AND 10 / (z - 3) > 1", "v.k + 1 = o.k", "v.k = o.k OR v.k = 7",
-                                                                                                "v.k = o.k AND random() < 2")]
-    without += [subquery.format(f"SELECT {rest}") for rest in ("avg(n) FROM h WHERE h.k = o.k", "avg(n) FROM v WHERE v.k = o.k HAVING count(*) > 1", "avg(n) FROM v WHERE v.k = o.k LIMIT 0",
-                                                                "avg(n) FROM v TABLESAMPLE system (50) WHERE v.k = o.k", "avg(n) FROM v WHERE v.k = o.k GROUP BY v.k")]
+    fallible = [f"SELECT {what} FROM v WHERE v.k = o.k" for what in ("max(10 / (z - 3))", "sum(f)")]
+    fallible += [f"SELECT avg(n) FROM v WHERE {condition}" for condition in ("v.k = o.k AND 10 / (z - 3) > 1", "v.k + 1 = o.k")]
+    infallible = [f"SELECT {what} FROM v WHERE v.k = o.k" for what in ("max(n) FILTER (WHERE v.z < o.z)", "min(v.n + o.n)")]
+    infallible += [f"SELECT avg(n) FROM v WHERE {rest}" for rest in ("v.k = o.k OR v.k = 7", "v.k = o.k HAVING count(*) > 1", "v.k = o.k GROUP BY v.k",
+                                                                       "v.k = o.k LIMIT 0")]
+    assert not [sql for sql in fallible + infallible if not joined(session, subquery.format(sql))]
+    # These may fail for the keys that the query skips.
+    without = [subquery.format(sql) + rest for sql in fallible for rest in (" OR z = 1", " LIMIT 1000")]
+    without += [subquery.format(f"SELECT {rest}") for rest in ("avg(n) FROM h WHERE h.k = o.k",
+                                                                "avg(n) FROM v TABLESAMPLE system (50) WHERE v.k = o.k", "avg(n) FROM v WHERE v.k = o.k AND random() < 2")]
     without += [subquery.format("SELECT avg(n) FROM v WHERE v.k = o.k") + " FOR UPDATE", "DELETE FROM o WHERE n < (SELECT avg(n) FROM v WHERE v.k = o.k)"]
     for sql in without:
         assert not joined(session, sql), sql

@@ -1,11 +1,14 @@
 //! Estimates the cardinality of a join with a grouped subquery.
 
 use super::Form;
-use super::rewrite::GROUPED;
 use crate::pg::node::{Planner, PlannerRel, Ref, Relids, c_string, field, items, relids, set};
 use crate::pg::pg_sys::{PlannerInfo, RangeTblEntry, RelOptInfo};
 use pgrx::pg_guard;
 use std::cell::Cell;
+use std::ffi::CStr;
+
+/// The alias of a subquery that has one row of aggregates for each key.
+pub const GROUPED: &CStr = c"grouped";
 
 thread_local! {
     /// The form of the subqueries in the query that is being planned.
@@ -19,7 +22,7 @@ pub fn plan_as(form: Option<Form>) {
 
 /// Whether an entry is a decorrelated subquery, whose row estimate [`correct_groups`] inflates.
 pub fn is_grouped(entry: Ref<RangeTblEntry>) -> bool {
-    matches!(FORM.get(), Some(Form::Grouped | Form::Restricted))
+    FORM.get().is_some()
         && entry.is_subquery()
         && field!(entry.alias).is_some_and(|alias| c_string!(alias.aliasname) == Some(GROUPED))
 }

@@ -1,13 +1,17 @@
-//! Decorrelates LATERAL subqueries that aggregate or have a LIMIT.
+//! Decorrelates LATERAL subqueries that group, rank, limit or combine their rows. PostgreSQL pulls up the others.
 
-use super::keyed::{Keyed, is_total};
-use super::level::{Level, add_key, add_output, columns_of_level};
-use super::rewrite::column_name;
+use super::keyed::Keyed;
+use super::level::Level;
+use super::site::{Site, Tests};
+use super::trees::{
+    add_conditions, add_key, add_output, all_conditions, column_name, columns_of_level, conditions, is_preserved,
+    is_total, outer_columns, own_columns, provides, separate_equal_outputs,
+};
 use crate::pg::compat;
 use crate::pg::memory::stack;
 use crate::pg::node::construct::{all_of, from, select};
 use crate::pg::node::{JoinKind, NodeList, NodeRef, Ref, child, children, field, items, nodes, set};
-use crate::pg::pg_sys::{Query, RangeTblEntry, Var};
+use crate::pg::pg_sys::{FromExpr, Query, RangeTblEntry, Var};
 
 /// A LATERAL subquery in FROM.
 #[derive(Clone, Copy)]
@@ -18,14 +22,18 @@ struct Lateral {
 }
 
 pub fn rewrite(level: &mut Level<'_>) -> bool {
-    let (tree, mut left, mut is_changed) = (level.tree, Vec::new(), false);
+    rewrite_list(level, level.tree)
+}
+
+fn rewrite_list(level: &mut Level<'_>, tree: Ref<FromExpr>) -> bool {
+    let (mut left, mut is_changed) = (Vec::new(), false);
     for item in children!(tree.fromlist) {
         is_changed |= rewrite_join(level, item);
         if let Some(lateral) = Lateral::find(level, item, &left) {
             if let Some(join) = lateral.join_totals(level, left.clone()) {
                 (left, is_changed) = (vec![join], true);
-            } else if let Some(conditions) = lateral.uncorrelate(level) {
-                set!(tree, quals = all_of(child!(tree.quals).into_iter().chain(conditions)));
+            } else if let Some(conditions) = lateral.uncorrelate(level, &left) {
+                add_conditions(tree, conditions);
                 is_changed = true;
             }
         }
@@ -37,6 +45,9 @@ pub fn rewrite(level: &mut Level<'_>) -> bool {
 
 fn rewrite_join(level: &mut Level<'_>, item: NodeRef) -> bool {
     stack::check_depth();
+    if let Some(list) = item.cast() {
+        return rewrite_list(level, list);
+    }
     let Some((join, left, right)) =
         item.as_join().and_then(|join| Some((join, child!(join.larg)?, child!(join.rarg)?)))
     else {
@@ -53,13 +64,13 @@ fn rewrite_join(level: &mut Level<'_>, item: NodeRef) -> bool {
         // The subquery always has a row.
         set!(join, jointype = JoinKind::Inner);
         set!(entry, jointype = JoinKind::Inner);
-        for column in columns_of_level(level.query.node(), -1) {
+        for column in own_columns(level.query) {
             // SAFETY: the column belongs to the private copy.
             compat::remove_nulling_join(unsafe { &mut *column.raw() }, join.rtindex);
         }
         return true;
     }
-    let Some(conditions) = lateral.uncorrelate(level) else { return is_changed };
+    let Some(conditions) = lateral.uncorrelate(level, &[left]) else { return is_changed };
     set!(join, quals = all_of(conditions.into_iter().chain(child!(join.quals))));
     true
 }
@@ -85,55 +96,91 @@ fn restore_order(query: Ref<Query>, keyed: &Keyed, model: Ref<Var>) -> Option<()
     Some(())
 }
 
-/// Whether an item of FROM contains a range table entry.
-fn provides(item: NodeRef, index: i32) -> bool {
-    let own = item.as_table_ref().map(|table| table.rtindex).or_else(|| Some(item.as_join()?.rtindex));
-    own == Some(index) || (item.as_query().is_none() && item.any_child(&mut |child| provides(child, index)))
-}
-
 impl Lateral {
     /// The item, if it refers only to `left`.
     fn find(level: &Level<'_>, item: NodeRef, left: &[NodeRef]) -> Option<Self> {
         let index = item.as_table_ref()?.rtindex;
         let entry = level.query.entry(index).filter(|entry| entry.lateral)?;
         let query = field!(entry.subquery)?;
-        columns_of_level(query.node(), 0)
+        outer_columns(query)
             .iter()
             .all(|column| left.iter().any(|item| provides(*item, column.varno)))
             .then_some(Self { index, entry, query })
     }
 
+    fn site(self, level: &Level<'_>, left: &[NodeRef]) -> Site {
+        let (query, tree) = (level.query, level.tree.node());
+        let is_left = |index: i32| left.iter().any(|item| provides(*item, index));
+        // A column of a join may stand for one of the subquery.
+        let is_result = |node: NodeRef| {
+            let is_source = |index| index == self.index || query.entry(index).is_some_and(|entry| entry.is_join());
+            node.as_var().is_some_and(|column| is_source(column.varno))
+        };
+        let tests_result = |condition: &NodeRef| condition.contains(&mut |node| is_result(node));
+        let is_filter = |condition: &NodeRef| {
+            columns_of_level(*condition, 0).iter().all(|it| is_left(it.varno) && is_preserved(tree, it.varno))
+        };
+        let filters: Vec<_> = conditions(tree).into_iter().filter(is_filter).collect();
+
+        let (tests, others): (Vec<_>, Vec<_>) = all_conditions(tree).into_iter().partition(tests_result);
+        let repeated: Vec<_> = left.iter().flat_map(|item| all_conditions(*item)).chain(filters.clone()).collect();
+        let is_repeated = |it: &NodeRef| it.constant_value() == Some(true) || repeated.iter().any(|own| own.is(*it));
+        let keeps_rows = |entry: Ref<RangeTblEntry>| {
+            entry.is_join() || field!(entry.subquery).is_some_and(|it| is_total(it) && it.havingQual.is_null())
+        };
+        let mut entries = query.entries().zip(1..).filter(|(_, index)| provides(tree, *index));
+        let is_exhaustive = entries.all(|(entry, index)| is_left(index) || keeps_rows(entry))
+            && others.iter().all(is_repeated)
+            && tests.iter().all(|test| columns_of_level(*test, 0).iter().any(|column| column.varno == self.index))
+            && level.statement.is_consumed(query, None);
+
+        let mut tests = Tests::of(&tests, &|_| false);
+        if !query.is_grouped() {
+            tests = tests.max(level.tests_of_outputs(&is_result));
+        }
+        Site { items: left.to_vec(), filters, tests, is_exhaustive }
+    }
+
     /// Joins the aggregates to `left`. The subquery only computes its outputs from them, and the planner pulls it up.
     fn join_totals(self, level: &mut Level<'_>, left: Vec<NodeRef>) -> Option<NodeRef> {
-        let query = Some(self.query).filter(|query| is_total(*query) && level.can_join(*query))?;
-        let (join, outputs) = level.join_totals(left, query, true)?;
+        let query = Some(self.query).filter(|it| is_total(*it) && it.havingQual.is_null() && level.can_join(*it))?;
+        let site = self.site(level, &left);
+        let (join, outputs) = level.join_totals(left, query, &site)?;
         let (entry, projection) = (self.entry, select(from([], [])));
         for output in outputs {
             output.shift_levels(1, 0);
             add_output(projection, output);
         }
+        separate_equal_outputs(projection);
         set!(entry, subquery = projection);
         Some(join)
     }
 
     /// Makes it an ordinary subquery with additional columns, and returns its join conditions.
-    fn uncorrelate(self, level: &mut Level<'_>) -> Option<Vec<NodeRef>> {
+    fn uncorrelate(self, level: &mut Level<'_>, left: &[NodeRef]) -> Option<Vec<NodeRef>> {
         let Self { index, entry, query } = self;
-        let applies = if query.is_grouped() { !query.groupClause.is_null() } else { query.has_limit() };
-        let sorted_by = match level.order.observed_entries(level.query) {
+        let applies = if query.is_grouped() {
+            !query.groupClause.is_null()
+        } else {
+            query.has_limit()
+                || query.hasWindowFuncs
+                || !query.distinctClause.is_null()
+                || !query.setOperations.is_null()
+        };
+        let sorted_by = match level.statement.order.observed_entries(level.query) {
             [] => None,
             [only] if *only == index => Some(sortable_column(level.query, index)?),
             _ => return None,
         };
         if !applies
-            || !level.order.allows_regrouping(query)
-            || columns_of_level(level.query.node(), -1)
-                .iter()
-                .any(|column| column.varno == index && column.varattno == 0)
+            || !level.statement.order.allows_regrouping(query)
+            || own_columns(level.query).iter().any(|column| column.varno == index && column.varattno == 0)
         {
             return None;
         }
-        let (keyed, names) = (level.keyed(query.copy(), query.is_grouped(), false)?, field!(entry.eref)?);
+        // A condition on its columns is tested for the rows of all keys.
+        let site = Some(self.site(level, left)).filter(|site| site.tests != Tests::Fallible)?;
+        let (keyed, names) = (level.keyed(query.copy(), &site, query.is_grouped())?, field!(entry.eref)?);
         if let Some(model) = sorted_by {
             restore_order(level.query, &keyed, model)?;
         }

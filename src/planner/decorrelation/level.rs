@@ -1,99 +1,143 @@
-//! Edits one level of a statement's private copy.
+//! Applies a rewrite to each level of a statement's private copy, from the outside in.
 
-use super::rewrite::{add_left_join, add_subquery};
-use crate::pg::node::{NodeList, NodeRef, Ref, children, construct, field, items, set};
-use crate::pg::pg_sys::{FromExpr, Query, TargetEntry, Var};
-use crate::pg::{OidExt, compat};
+use super::sublinks::depends_on_row;
+use super::{Form, Scope};
+use crate::pg::compat;
+use crate::pg::memory::stack;
+use crate::pg::node::{NodeRef, Ref, field, items};
+use crate::pg::pg_sys::{FromExpr, Query};
 use crate::planner::nesting::Nesting;
 use crate::planner::row_order::RowOrder;
 
+/// Each domain copies a part of the query around it, so deep nesting could grow a statement exponentially.
+const MAX_ADDED_LEVELS: usize = 100;
+
 /// Invariant: nothing else uses the statement, so its nodes may be changed in place.
-pub struct Level<'a> {
-    pub(super) query: Ref<Query>,
-    pub(super) tree: Ref<FromExpr>,
-    /// The length of the range table before the rewrite.
-    pub(super) original_entries: usize,
-    pub(super) nesting: &'a mut Nesting,
-    /// Of the statement before the rewrite.
-    pub(super) order: &'a RowOrder,
+pub struct Statement {
+    pub root: Ref<Query>,
+    pub nesting: Nesting,
+    pub order: RowOrder,
+    pub scope: Scope,
+    pub form: Form,
+    pub is_cursor: bool,
+    /// The subqueries that have been joined.
+    pub joined: Vec<Ref<Query>>,
+    /// Those of them that compute only what PostgreSQL would have computed.
+    pub exact: Vec<Ref<Query>>,
+    /// Whether [`Form::Restricted`] has made a difference.
+    pub is_restricted: bool,
 }
 
-/// Returns whether it has changed the level.
-pub type Rewrite = fn(&mut Level<'_>) -> bool;
+/// A query of the statement that has a FROM clause.
+pub struct Level<'a> {
+    pub query: Ref<Query>,
+    pub tree: Ref<FromExpr>,
+    pub statement: &'a mut Statement,
+    /// Whether it is part of a joined subquery, whose own subqueries are rewritten regardless of the scope.
+    pub is_joined: bool,
+}
 
-/// Rewrites whose benefits are independent of each other.
-pub const REWRITES: [Rewrite; 3] = [super::lateral::rewrite, super::sublinks::rewrite, super::set_returning::rewrite];
-
-/// A copy of a statement with a rewrite applied at all levels, if it applies anywhere.
-pub fn rewritten(statement: Ref<Query>, rewrite: Rewrite) -> Option<Ref<Query>> {
-    let copy = statement.copy();
-    let (levels, mut nesting, mut is_changed) = (copy.levels(), Nesting::of(copy), false);
-    // Grouping sets would take two references to a joined column for one key.
-    if levels.iter().any(|level| !level.groupingSets.is_null() || level.hasRecursive) {
+/// A copy of a statement with the subqueries of a scope joined; `None` if it would equal the original or another form.
+pub fn rewritten(original: Ref<Query>, scope: Scope, form: Form, is_cursor: bool) -> Option<Ref<Query>> {
+    if !original.levels().into_iter().any(|query| may_have_candidates(query, scope)) {
         return None;
     }
-    let order = RowOrder::of(copy);
-    for query in levels.into_iter().rev().filter(|query| query.is_select()) {
-        if let Some(tree) = field!(query.jointree).filter(|tree| !tree.fromlist.is_null())
-            && rewrite(&mut Level {
-                query,
-                tree,
-                original_entries: children!(query.rtable).len(),
-                nesting: &mut nesting,
-                order: &order,
-            })
-        {
-            nesting.refresh(query);
-            is_changed = true;
+    let root = original.copy();
+    let mut statement = Statement {
+        root,
+        nesting: Nesting::of(root),
+        order: RowOrder::of(root),
+        scope,
+        form,
+        is_cursor,
+        joined: Vec::new(),
+        exact: Vec::new(),
+        is_restricted: false,
+    };
+    let is_changed = statement.visit(root.node(), false);
+    (is_changed && (form != Form::Restricted || statement.is_restricted)).then_some(root)
+}
+
+/// A quick test, which saves most statements their copy.
+fn may_have_candidates(query: Ref<Query>, scope: Scope) -> bool {
+    match scope {
+        Scope::Lateral => query.entries().any(|entry| entry.lateral && entry.is_subquery()),
+        Scope::SetReturning => query.hasTargetSRFs,
+        _ => query.hasSubLinks && query.node().contains(&mut |node| node.as_sublink().is_some_and(depends_on_row)),
+    }
+}
+
+impl Statement {
+    /// Analyzes the statement again after a change.
+    pub fn refresh(&mut self) {
+        self.nesting = Nesting::of(self.root);
+        self.order = RowOrder::of(self.root);
+    }
+
+    /// Returns whether anything has changed.
+    fn visit(&mut self, node: NodeRef, mut is_joined: bool) -> bool {
+        stack::check_depth();
+        let mut is_changed = false;
+        if let Some(query) = node.as_query() {
+            is_joined |= self.joined.contains(&query);
+            is_changed = self.rewrite(query, is_joined);
         }
+        node.for_each_child(|child| is_changed |= self.visit(child, is_joined));
+        is_changed
     }
-    is_changed.then_some(copy)
-}
 
-/// The columns that refer to the query `up` levels above an expression's own. Entering a query adds a level.
-pub fn columns_of_level(node: NodeRef, up: i32) -> Vec<Ref<Var>> {
-    let mut found = Vec::from_iter(node.as_var().filter(|column| column.varlevelsup as i32 == up));
-    node.for_each_child(|child| found.extend(columns_of_level(child, up + i32::from(node.as_query().is_some()))));
-    found
-}
-
-/// If the query has junk outputs, the new one must become junk too.
-pub fn add_output(query: Ref<Query>, value: NodeRef) -> Ref<TargetEntry> {
-    let outputs = children!(query.targetList);
-    let output = value.as_target(outputs.len() as i16 + 1, &format!("column{}", outputs.len() + 1));
-    set!(query, targetList = NodeList::of(outputs.into_iter().chain([output.node()])));
-    output
-}
-
-/// Adds an output to sort or group by; `None` if its type has no default order.
-pub fn add_key(query: Ref<Query>, value: NodeRef) -> Option<NodeRef> {
-    let reference = items!(query.targetList, TargetEntry).map(|output| output.ressortgroupref).max().unwrap_or(0) + 1;
-    let output = add_output(query, value.copy());
-    set!(output, ressortgroupref = reference);
-    Some(construct::group_clause(value, reference, false)).filter(|clause| clause.sortop.is_valid()).map(Ref::node)
-}
-
-/// Turns junk outputs into columns, and names them.
-pub fn expose_outputs(query: Ref<Query>) {
-    for output in items!(query.targetList, TargetEntry).filter(|output| output.resjunk || output.resname.is_null()) {
-        set!(output, resjunk = false, resname = c"sort_key");
+    fn rewrite(&mut self, query: Ref<Query>, is_joined: bool) -> bool {
+        // Locked or modified rows are rechecked one by one.
+        if !query.is_select() || !query.rowMarks.is_null() || self.joined.len() > MAX_ADDED_LEVELS {
+            return false;
+        }
+        let Some(tree) = field!(query.jointree).filter(|tree| !tree.fromlist.is_null()) else { return false };
+        let scope = self.scope;
+        let mut level = Level { query, tree, statement: self, is_joined };
+        if scope == Scope::SetReturning {
+            return level.apply(super::set_returning::rewrite);
+        }
+        let has_joined_laterals = (is_joined || scope == Scope::Lateral) && level.apply(super::lateral::rewrite);
+        if !query.hasSubLinks || (!is_joined && scope == Scope::Lateral) {
+            return has_joined_laterals;
+        }
+        let has_joined_rows = level.apply(super::sublinks::rewrite) || level.apply(super::numbering::rewrite);
+        let has_joined_groups = level.apply(super::grouping::rewrite);
+        has_joined_laterals || has_joined_rows || has_joined_groups
     }
-}
-
-/// Adds a subquery to the range table, and returns its index.
-pub fn add_source(query: Ref<Query>, subquery: Ref<Query>) -> i32 {
-    expose_outputs(subquery);
-    add_subquery(query, subquery, c"decorrelated", false)
 }
 
 impl Level<'_> {
+    fn apply(&mut self, rewrite: fn(&mut Self) -> bool) -> bool {
+        let is_changed = rewrite(self);
+        if is_changed {
+            self.statement.refresh();
+        }
+        is_changed
+    }
+
+    /// Applies a rewrite to a query that has been prepared for it. If that changes nothing, the query's node is restored.
+    pub fn attempt(&mut self, original: Ref<Query>, rewrite: fn(&mut Self) -> bool) -> bool {
+        let (query, tree) = (self.query, self.tree);
+        self.tree = field!(query.jointree).unwrap_or(tree);
+        self.statement.refresh();
+        if rewrite(self) {
+            return true;
+        }
+        query.assign(original);
+        self.tree = tree;
+        self.statement.refresh();
+        false
+    }
+
     /// Whether a subquery of the statement can become a join without changing an observed order on either side.
-    pub(super) fn can_join(&self, subquery: Ref<Query>) -> bool {
-        !self.order.keeps_input(self.query) && self.order.allows_regrouping(subquery)
+    pub fn can_join(&self, subquery: Ref<Query>) -> bool {
+        let order = &self.statement.order;
+        !order.keeps_input(self.query) && order.allows_regrouping(subquery)
     }
 
     /// The expressions of GROUP BY.
-    pub(super) fn group_keys(&self) -> Vec<NodeRef> {
+    pub fn group_keys(&self) -> Vec<NodeRef> {
         let query = self.query;
         match query.entries().find_map(compat::group_expressions) {
             Some(keys) => keys.node().list_members(),
@@ -102,19 +146,5 @@ impl Level<'_> {
                 .map(Ref::value)
                 .collect(),
         }
-    }
-
-    /// `left LEFT JOIN subquery`, and the subquery's columns above it. `conditions` gets the subquery's index.
-    pub(super) fn left_join(
-        &self,
-        left: Vec<NodeRef>,
-        subquery: Ref<Query>,
-        conditions: &dyn Fn(i32) -> Vec<NodeRef>,
-    ) -> (NodeRef, Vec<NodeRef>) {
-        let index = add_source(self.query, subquery);
-        let join = add_left_join(self.query, left, index, conditions(index));
-        let columns: Vec<_> = subquery.outputs().map(|output| output.value().as_column(index, output.resno)).collect();
-        columns.iter().for_each(|column| column.mark_nullable_by(join.rtindex));
-        (join.node(), columns)
     }
 }

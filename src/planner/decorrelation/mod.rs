@@ -1,24 +1,33 @@
-//! Decorrelation of aggregate subqueries.
+//! Subquery decorrelation: evaluates a subquery once for the distinct values of its outer columns, and joins the result.
 //!
-//! PostgreSQL evaluates `x < (SELECT avg(y) FROM t WHERE t.k = o.k)` once per outer row. It is equivalent to a left
-//! join of `o` with `SELECT k, avg(y) FROM t GROUP BY k` (Kim, On Optimizing an SQL-like Nested Query, 1982; Ganski and
-//! Wong, 1987, for the outer join and the COUNT bug), and to a lateral join, which can be reordered and memoized. The
-//! best form depends on the size of `o` and on indexes, so all are planned and the cheapest is used.
+//! PostgreSQL evaluates `x < (SELECT avg(y) FROM t WHERE t.k <= o.k)` once per outer row. It is equivalent to a left join of `o`
+//! with `SELECT d.k, avg(y) FROM (SELECT DISTINCT k FROM o) d, t WHERE t.k <= d.k GROUP BY d.k`, where `d` is the domain (Neumann
+//! and Kemper, Unnesting Arbitrary Queries, 2015). Levels are rewritten from the outside in, so a nested subquery is by then
+//! correlated only with the level around it (Neumann, Improving Unnesting of Complex Queries, 2025).
+//!
+//! [`sublinks`], [`grouping`] and [`lateral`] find subqueries and describe their [`site`]. [`rows`] and [`quantified`] reduce each kind to
+//! aggregates or EXISTS. [`keys`] removes the correlation with the help of a [`domain`], and [`keyed`] and [`totals`] build the join.
 
+mod branches;
+mod domain;
 mod estimate;
+mod grouping;
 mod keyed;
+mod keys;
 mod lateral;
 mod level;
-mod restriction;
-mod rewrite;
+mod numbering;
+mod quantified;
+mod rows;
 mod safety;
 mod set_returning;
+mod site;
 mod sublinks;
-mod subquery;
+mod totals;
+mod trees;
 
 pub use estimate::{correct_groups, is_grouped, plan_as};
-pub use level::{REWRITES, rewritten};
-pub use rewrite::{alternative, has_any};
+pub use level::rewritten;
 
 use crate::columnar::am;
 use crate::execution::heap_planning::is_scanned_in_batches;
@@ -52,17 +61,42 @@ pub unsafe fn may_have(query: *mut Query) -> bool {
 pub enum Form {
     /// A lateral subquery, computed for each row that it is joined with.
     Lateral,
-    /// The groups of all keys.
+    /// The results for all keys. It has a domain only if it needs one.
     Grouped,
-    /// The groups of only those keys that pass the filters of one outer table.
+    /// The results for only those keys that pass the outer query's filters.
     Restricted,
+}
+
+/// The subqueries that are rewritten together. The benefit of one scope is independent of the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// LATERAL subqueries in FROM.
+    Lateral,
+    /// Correlated subquery expressions over tables without cheap lookups.
+    Scans,
+    /// Only the scalar aggregates among those.
+    Aggregates,
+    /// All other subquery expressions.
+    Others,
+    /// Set-returning functions in target lists.
+    SetReturning,
+}
+
+impl Scope {
+    pub fn forms(self) -> &'static [Form] {
+        match self {
+            Self::Scans | Self::Aggregates => &[Form::Lateral, Form::Grouped, Form::Restricted],
+            Self::Lateral | Self::Others => &[Form::Grouped, Form::Restricted],
+            Self::SetReturning => &[Form::Grouped],
+        }
+    }
 }
 
 /// Plans another form of a query; null if that fails. Errors are ignored, because the original has been planned: the planner may
 /// have removed a subquery from it without evaluating its constants.
 ///
 /// # Safety
-/// The arguments must be those of `planner_hook`, with the query that [`alternative`] made.
+/// The arguments must be those of `planner_hook`, with the query that [`rewritten`] made.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn plan(
     planner: Planner,

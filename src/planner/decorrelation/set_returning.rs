@@ -21,14 +21,19 @@ fn calls_in(expressions: &[NodeRef]) -> Vec<NodeRef> {
 pub fn rewrite(level: &mut Level<'_>) -> bool {
     let (query, tree) = (level.query, level.tree);
     // PostgreSQL expands sets after joining and sorting, which keeps the elements of a row in order.
-    let lists_elements = !query.is_grouped() && query.distinctClause.is_null() && level.order.is_result_observed(query);
+    let lists_elements =
+        !query.is_grouped() && query.distinctClause.is_null() && level.statement.order.is_result_observed(query);
     if !query.hasTargetSRFs
         || query.hasWindowFuncs
         || query.hasDistinctOn
         || lists_elements
-        || level.order.keeps_input(query)
+        || level.statement.order.keeps_input(query)
         || query.node().is_volatile()
     {
+        return false;
+    }
+    // Grouping sets would take two references to the function's column for one key.
+    if level.statement.root.levels().iter().any(|level| !level.groupingSets.is_null() || level.hasRecursive) {
         return false;
     }
     let (outputs, keys) = (children!(query.targetList), level.group_keys());
@@ -39,7 +44,7 @@ pub fn rewrite(level: &mut Level<'_>) -> bool {
     // In FROM, the call can run ahead of a join that removes its invalid arguments.
     let is_safe = (call.funcid.to_u32() == pg_sys::F_UNNEST_ANYARRAY
         && children!(call.args).into_iter().all(is_infallible))
-        || !level.nesting.closure(query, |_| true).into_iter().any(has_joins);
+        || !level.statement.nesting.closure(query, |_| true).into_iter().any(has_joins);
     if !is_only
         || !is_safe
         || !call.node().has_columns()

@@ -1,41 +1,64 @@
-//! Rewrites subquery expressions that PostgreSQL evaluates per row as left joins: NOT IN, IN and EXISTS below OR or CASE, and
-//! scalar subqueries with aggregates or LIMIT 1.
+//! Replaces the subquery expressions that PostgreSQL evaluates for each input row by columns of left joins.
 
-use super::keyed::{is_total, limits};
-use super::level::{Level, add_key, add_source, columns_of_level};
-use super::subquery::Correlated;
-use crate::pg::catalog::BuiltinType;
-use crate::pg::catalog::collation::equal_by_bytes;
-use crate::pg::catalog::equality::is_default_equality;
-use crate::pg::node::construct::{self, from, select, table_ref};
-use crate::pg::node::infallible::is_infallible;
-use crate::pg::node::{
-    Nil, NodeRef, Ref, SubLinkKind, View, build, case_when, child, children, comparison, items, make, set,
+use super::level::Level;
+use super::rows::Rows;
+use super::safety::cannot_fail;
+use super::site::{Site, Tests, is_unconditional};
+use super::totals::shield;
+use super::trees::{
+    DECORRELATED, add_output, columns_of_level, conditions, hoist_conditions, is_preserved, is_total, limits,
+    outer_columns,
 };
-use crate::pg::pg_sys::{self, Query, SubLink};
+use super::{Form, Scope, may_prefer_scans, quantified};
+use crate::pg::node::construct::{self, all_of};
+use crate::pg::node::{
+    Nil, NodeRef, Ref, SubLinkKind, View, case_when, child, children, copy_with, field, items, make, set,
+};
+use crate::pg::pg_sys::BoolTestType::IS_TRUE;
+use crate::pg::pg_sys::{FromExpr, Query, SubLink};
 
-/// A subquery expression, and the truth value that has the same effect as NULL in its position, if any.
-type Occurrence = (Ref<SubLink>, Option<bool>);
+/// Where a subquery expression stands.
+#[derive(Clone, Copy)]
+enum Clause {
+    /// The conjunct of WHERE with this position.
+    Where(usize),
+    Output,
+    /// An argument or the FILTER of an aggregate.
+    Aggregate,
+    GroupKey,
+}
 
-fn collect(node: NodeRef, null_as: Option<bool>, found: &mut Vec<Occurrence>) {
-    if let Some(link) = node.cast() {
-        return found.push((link, null_as));
-    }
-    let conditions = match node.view() {
+#[derive(Clone, Copy)]
+struct Occurrence {
+    link: Ref<SubLink>,
+    clause: Clause,
+    /// The truth value that has the same effect as NULL in its position, if any.
+    null_as: Option<bool>,
+}
+
+fn collect(node: NodeRef, clause: Clause, null_as: Option<bool>, found: &mut Vec<Occurrence>) {
+    let tests = match node.view() {
+        View::SubLink(link) => {
+            found.push(Occurrence { link, clause, null_as });
+            return child!(link.testexpr).into_iter().for_each(|test| collect(test, clause, None, found));
+        }
         View::CaseExpr(case) => items!(case.args, CaseWhen).map(|when| when.expr).collect(),
+        View::BooleanTest(test) if test.booltesttype == IS_TRUE => vec![test.arg],
         View::Aggref(call) if call.agglevelsup > 0 => return,
         View::Aggref(call) => vec![call.aggfilter],
         _ => Vec::new(),
     };
     let inherited = node.as_bool_expr().zip(null_as).map(|(logic, value)| value != logic.is_not());
     node.for_each_child(|child| {
-        collect(child, if conditions.contains(&child.raw()) { Some(false) } else { inherited }, found)
+        collect(child, clause, if tests.contains(&child.raw()) { Some(false) } else { inherited }, found)
     });
 }
 
 fn collect_in_aggregates(node: NodeRef, found: &mut Vec<Occurrence>) {
     match node.view() {
-        View::Aggref(_) => collect(node, None, found),
+        // Direct arguments are evaluated once per group.
+        View::Aggref(call) if !call.aggdirectargs.is_null() => {}
+        View::Aggref(_) => collect(node, Clause::Aggregate, None, found),
         View::Query(_) => {}
         _ => node.for_each_child(|child| collect_in_aggregates(child, found)),
     }
@@ -46,124 +69,247 @@ fn negated_link(condition: NodeRef) -> Option<Ref<SubLink>> {
     children!(negation.args).first()?.cast()
 }
 
-pub fn rewrite(level: &mut Level<'_>) -> bool {
-    let (query, tree, mut found) = (level.query, level.tree, Vec::new());
-    if !query.hasSubLinks {
+/// Whether PostgreSQL makes a semi or anti join of a conjunct of WHERE, and leaves no reference to its level in a subplan.
+fn becomes_join(condition: NodeRef) -> bool {
+    let negated = negated_link(condition).filter(|link| link.kind() == SubLinkKind::Exists);
+    let Some((link, query)) = condition.as_sublink().or(negated).and_then(|link| Some((link, link.query()?))) else {
         return false;
+    };
+    let references = outer_columns(query).len();
+    match link.kind() {
+        SubLinkKind::Any => references == 0,
+        SubLinkKind::Exists => {
+            let tests = child!(query.jointree).map_or_else(Vec::new, conditions);
+            let direct =
+                tests.into_iter().filter(|test| !test.has_sublinks()).flat_map(|test| columns_of_level(test, 1));
+            let in_outputs = child!(query.targetList).map_or(0, |outputs| columns_of_level(outputs, 1).len());
+            !query.is_grouped() && query.limitOffset.is_null() && direct.count() + in_outputs == references
+        }
+        _ => false,
     }
-    let conditions = child!(tree.quals).map_or_else(Vec::new, NodeRef::conjuncts);
-    for condition in &conditions {
-        // PostgreSQL makes semi and anti joins of the others.
-        if condition.as_sublink().is_none()
-            && negated_link(*condition).is_none_or(|link| link.kind() != SubLinkKind::Exists)
-        {
-            collect(*condition, Some(false), &mut found);
+}
+
+/// Whether a subquery expression depends on the current row. PostgreSQL evaluates the others once.
+pub fn depends_on_row(link: Ref<SubLink>) -> bool {
+    link.node().has_columns_of_level(0)
+}
+
+/// Whether a conjunct of WHERE has a subplan.
+pub fn is_planned_per_row(condition: NodeRef) -> bool {
+    !becomes_join(condition) && condition.contains_in_level(&mut |node| node.as_sublink().is_some_and(depends_on_row))
+}
+
+/// A join delays a condition, which may have protected another from an error. So these are combined, with the fallible ones last.
+fn fix_order_of_subplans(level: &Level<'_>) {
+    let (mut late, others): (Vec<_>, Vec<_>) =
+        conditions(level.tree.node()).into_iter().partition(|condition| is_planned_per_row(*condition));
+    if late.len() > 1 && !late.iter().all(|condition| cannot_fail(*condition)) {
+        late.sort_by_key(|condition| !cannot_fail(*condition));
+        let all = make!(BooleanTest, arg = construct::and(late), booltesttype = IS_TRUE, location = -1);
+        set!(level.tree, quals = all_of(others.into_iter().chain([all.node()])));
+    }
+}
+
+fn occurrences(level: &Level<'_>) -> Vec<Occurrence> {
+    let (query, mut found) = (level.query, Vec::new());
+    for (at, condition) in conditions(level.tree.node()).into_iter().enumerate() {
+        if !becomes_join(condition) {
+            collect(condition, Clause::Where(at), Some(false), &mut found);
         }
     }
     let outputs: Vec<_> = child!(query.targetList).into_iter().chain(child!(query.havingQual)).collect();
     for output in &outputs {
-        if query.is_grouped() { collect_in_aggregates(*output, &mut found) } else { collect(*output, None, &mut found) }
+        if query.is_grouped() {
+            collect_in_aggregates(*output, &mut found);
+        } else {
+            collect(*output, Clause::Output, None, &mut found);
+        }
     }
     for key in level.group_keys() {
         // A repeated key must stay equal to its repetitions.
         if !outputs.iter().any(|output| output.contains(&mut |node| !node.is(key) && node.equals(key))) {
-            collect(key, None, &mut found);
+            collect(key, Clause::GroupKey, None, &mut found);
         }
     }
+    found.retain(|it| depends_on_row(it.link) && level.is_in_scope(it.link));
+    found
+}
+
+pub fn rewrite(level: &mut Level<'_>) -> bool {
+    let (query, tree) = (level.query, level.tree);
+    hoist_conditions(tree, &is_planned_per_row);
+    if occurrences(level).is_empty() {
+        return false;
+    }
+    fix_order_of_subplans(level);
+    // Domains repeat the level as it was before any join.
+    let input = tree.copy();
     let mut is_changed = false;
-    for (link, null_as) in found {
-        let is_anti_join = conditions.iter().any(|condition| negated_link(*condition) == Some(link));
-        if let Some((join, value)) = join(level, link, null_as, is_anti_join) {
-            set!(tree, fromlist = [join]);
-            // SAFETY: each subquery was collected once, so `link` is not read again.
-            unsafe { link.node().overwrite_with(value) };
-            is_changed = true;
+    for occurrence in occurrences(level) {
+        let site = level.site_of(occurrence, children!(input.fromlist), conditions(input.node()));
+        let (entries, ctes) = (children!(query.rtable), children!(query.cteList));
+        let items = children!(tree.fromlist);
+        match level.join_occurrence(occurrence, &site) {
+            Some(value) => {
+                // SAFETY: each subquery was collected once, so its handle is not read again.
+                unsafe { occurrence.link.node().overwrite_with(value) };
+                is_changed = true;
+            }
+            None => {
+                set!(query, rtable = entries, cteList = ctes);
+                set!(tree, fromlist = items);
+            }
         }
+    }
+    if is_changed {
+        keep_guards(tree, &conditions(input.node()));
     }
     is_changed
 }
 
-/// Returns the new FROM and the expression that replaces the subquery.
-fn join(
-    level: &mut Level<'_>,
-    link: Ref<SubLink>,
-    null_as: Option<bool>,
-    is_anti_join: bool,
-) -> Option<(NodeRef, NodeRef)> {
-    let (tree, query) = (level.tree, link.query().filter(|query| level.can_join(*query))?.copy());
-    let is_exists = link.kind() == SubLinkKind::Exists;
-    match link.kind() {
-        SubLinkKind::Any => return join_membership(level, link, query, null_as, is_anti_join),
-        SubLinkKind::Scalar if is_total(query) => {
-            let has_own_forms = !level.query.is_grouped() && Correlated::examine(link).is_some();
-            let (join, outputs) = level.join_totals(
-                children!(tree.fromlist),
-                Some(query).filter(|_| !has_own_forms)?,
-                level.query.outputs().any(|output| output.value().is(link.node())),
-            )?;
-            return Some((join, outputs[0]));
+/// PostgreSQL tests a condition with a subplan after the others of the same join, because it costs more. Its replacement may not.
+fn keep_guards(tree: Ref<FromExpr>, originals: &[NodeRef]) {
+    let is_scan_filter = |condition: NodeRef| {
+        let columns = columns_of_level(condition, 0);
+        columns.iter().all(|column| column.varno == columns[0].varno && is_preserved(tree.node(), column.varno))
+    };
+    let guarded = conditions(tree.node()).into_iter().zip(originals).map(|(condition, original)| {
+        let tables: Vec<_> = columns_of_level(*original, 0).iter().map(|column| column.varno).collect();
+        let is_guard = |other: &NodeRef| {
+            !(other.has_sublinks() || other.is_volatile() || is_scan_filter(*other))
+                && columns_of_level(*other, 0).iter().all(|column| tables.contains(&column.varno))
+        };
+        let guards: Vec<_> = originals.iter().copied().filter(is_guard).map(NodeRef::copy).collect();
+        if guards.is_empty() || condition.equals(*original) || cannot_fail(condition) {
+            return condition;
         }
-        SubLinkKind::Scalar if limits(query)?.1 == 1 && query.is_grouped() != query.groupClause.is_null() => {}
-        _ if is_exists && !query.is_grouped() && !query.has_limit() && query.sortClause.is_null() => {
-            set!(query, targetList = Nil)
-        }
-        _ => return None,
-    }
-    let keyed = level.keyed(query, is_exists || query.is_grouped(), false)?;
-    let (join, columns) = level.left_join(children!(tree.fromlist), query, &|index| keyed.conditions(index));
-    Some((join, if is_exists { construct::is_not_null(columns[0]) } else { columns[0] }))
+        case_when(construct::and(guards), Some(condition), construct::boolean(false))
+    });
+    set!(tree, quals = all_of(guarded));
 }
 
-/// `value IN (query)` is true if the join finds a row. Otherwise it is NULL if a comparison with some row is.
-fn join_membership(
-    level: &mut Level<'_>,
-    link: Ref<SubLink>,
-    query: Ref<Query>,
-    null_as: Option<bool>,
-    is_anti_join: bool,
-) -> Option<(NodeRef, NodeRef)> {
-    let test = child!(link.testexpr)?.cast::<pg_sys::OpExpr>()?;
-    let [value, element] = children!(test.args).try_into().ok()?;
-    let key_type = element.result_type();
-    let is_equality = is_default_equality(test.opno, key_type)
-        && [test.inputcollid, element.collation()].iter().all(|collation| equal_by_bytes(*collation, key_type));
-    if !is_equality
-        || !is_infallible(test.node())
-        || !value.has_columns()
-        || value.has_sublinks()
-        || !columns_of_level(query.node(), 0).is_empty()
-        || !level.can_precompute(query)
-    {
+impl Level<'_> {
+    pub fn is_in_scope(&self, link: Ref<SubLink>) -> bool {
+        let Some(query) = link.query() else { return false };
+        let mut entries = query.levels().into_iter().flat_map(|level| level.entries());
+        let is_expensive = !outer_columns(query).is_empty()
+            && entries.any(|entry| entry.is_cte() || entry.relation().is_some_and(may_prefer_scans));
+        let is_aggregate = link.kind() == SubLinkKind::Scalar && is_total(query);
+        match self.statement.scope {
+            _ if self.statement.form == Form::Lateral => is_expensive && is_aggregate,
+            _ if self.is_joined => true,
+            Scope::Aggregates => is_expensive && is_aggregate,
+            Scope::Scans => is_expensive,
+            _ => !is_expensive,
+        }
+    }
+
+    fn site_of(&self, occurrence: Occurrence, items: Vec<NodeRef>, mut filters: Vec<NodeRef>) -> Site {
+        let is_link = |node: NodeRef| node.is(occurrence.link.node());
+        let (tests, is_exhaustive) = match occurrence.clause {
+            Clause::Where(at) => {
+                filters.remove(at);
+                let condition = conditions(self.tree.node())[at];
+                // In a scan, PostgreSQL tests the cheaper conditions first. In a join, the subquery may protect the others.
+                let is_scan = matches!(items[..], [only] if only.as_table_ref().is_some());
+                let is_independent = |node: &NodeRef| !is_planned_per_row(*node) && (is_scan || cannot_fail(*node));
+                let is_exhaustive = is_unconditional(condition, &is_link)
+                    && filters.iter().all(is_independent)
+                    && (is_scan || items.iter().all(|item| cannot_fail(*item)))
+                    && self.statement.is_consumed(self.query, None);
+                (Tests::of(&[condition], &is_link), is_exhaustive)
+            }
+            Clause::Output => (self.tests_of_outputs(&is_link), self.statement.is_consumed(self.query, Some(&is_link))),
+            Clause::Aggregate => (Tests::None, self.statement.is_consumed(self.query, Some(&is_link))),
+            Clause::GroupKey => (Tests::Fallible, false),
+        };
+        Site { items, filters, tests, is_exhaustive }
+    }
+
+    /// Extends FROM, and returns the expression that replaces the subquery.
+    fn join_occurrence(&mut self, occurrence: Occurrence, site: &Site) -> Option<NodeRef> {
+        let link = occurrence.link;
+        let query = link.query().filter(|query| self.can_join(*query))?;
+        // Only rows without a match pass such a condition, so several matches do no harm.
+        let is_anti_join = conditions(self.tree.node()).iter().any(|condition| match link.kind() {
+            SubLinkKind::All => condition.is(link.node()),
+            _ => negated_link(*condition) == Some(link),
+        });
+        match link.kind() {
+            SubLinkKind::Exists if is_total(query) => {
+                let total = copy_with!(query, targetList = Nil);
+                add_output(total, construct::boolean(true));
+                self.join_scalar(total, site).map(construct::is_not_null)
+            }
+            SubLinkKind::Exists => self.join_exists(Rows::for_exists(query).filtered([])?, site, is_anti_join),
+            SubLinkKind::Scalar => self.join_scalar(query, site),
+            SubLinkKind::Array if query.sortClause.is_null() && self.statement.order.keeps_output(query) => None,
+            SubLinkKind::Array => self.join_scalar(Rows::of(query).array()?, site),
+            SubLinkKind::Any | SubLinkKind::All => {
+                let expansion = quantified::expand(link, occurrence.null_as)?;
+                self.join_expansion(expansion, site, is_anti_join)
+            }
+            _ => None,
+        }
+    }
+
+    /// Joins the subqueries that replace a comparison with ANY or ALL, which stops at the first row that decides it.
+    fn join_expansion(&mut self, expansion: NodeRef, site: &Site, mut is_anti_join: bool) -> Option<NodeRef> {
+        let site = Site { is_exhaustive: false, ..site.clone() };
+        let mut parts = Vec::new();
+        collect(expansion, Clause::Output, None, &mut parts);
+        let is_repeated = parts.len() > 1;
+        for Occurrence { link, .. } in parts {
+            let query = link.query().filter(|query| !is_repeated || self.can_repeat(*query))?;
+            let value = match link.kind() {
+                SubLinkKind::Exists if !depends_on_row(link) => continue,
+                SubLinkKind::Exists => self.join_exists(query, &site, std::mem::take(&mut is_anti_join))?,
+                _ => self.join_scalar(query, &site)?,
+            };
+            // SAFETY: each subquery was collected once, so its handle is not read again.
+            unsafe { link.node().overwrite_with(value) };
+        }
+        Some(expansion)
+    }
+
+    /// Changes `rows`, which has only FROM and WHERE.
+    fn join_exists(&mut self, rows: Ref<Query>, site: &Site, allows_duplicates: bool) -> Option<NodeRef> {
+        let tree = self.tree;
+        let keyed = self.keyed(rows, site, !allows_duplicates)?;
+        let marker =
+            keyed.strict_key().unwrap_or_else(|| add_output(rows, construct::boolean(true)).resno as usize - 1);
+        let (join, columns) = keyed.join(self.query, children!(tree.fromlist), DECORRELATED);
+        set!(tree, fromlist = [join]);
+        Some(construct::is_not_null(columns[marker]))
+    }
+
+    fn join_scalar(&mut self, query: Ref<Query>, site: &Site) -> Option<NodeRef> {
+        let tree = self.tree;
+        let has_own_keys = !query.is_grouped() || !query.groupClause.is_null();
+        if has_own_keys && query.distinctClause.is_null() && limits(query).is_some_and(|(_, count)| count == 1) {
+            let keyed = self.keyed(query.copy(), site, query.is_grouped())?;
+            let (join, columns) = keyed.join(self.query, children!(tree.fromlist), DECORRELATED);
+            set!(tree, fromlist = [join]);
+            return Some(if site.tests == Tests::Fallible { shield(columns[0]) } else { columns[0] });
+        }
+        let total = if is_total(query) { without_having(query)? } else { Rows::of(query).single_value()? };
+        field!(total.jointree).filter(|input| !input.fromlist.is_null())?;
+        let (join, outputs) = self.join_totals(children!(tree.fromlist), total, site)?;
+        set!(tree, fromlist = [join]);
+        outputs.first().copied()
+    }
+}
+
+/// A scalar subquery without a row is NULL.
+fn without_having(total: Ref<Query>) -> Option<Ref<Query>> {
+    let Some(condition) = child!(total.havingQual) else { return Some(total) };
+    // PostgreSQL tests a condition without aggregates before it reads the input, which may fail.
+    let is_late = |part: NodeRef| part.contains_in_level(&mut |node| node.as_aggref().is_some());
+    if !condition.conjuncts().into_iter().all(is_late) {
         return None;
     }
-    let key = with_column(element);
-    let over_rows = |condition: Option<NodeRef>| {
-        let (outer, inner) = (select(from([table_ref(1)], condition)), query.copy());
-        inner.node().shift_levels(1, 1);
-        add_source(outer, inner);
-        outer
-    };
-    let (keys, tree) = (over_rows(None), level.tree);
-    let clause = add_key(keys, key)?;
-    if !is_anti_join {
-        set!(keys, groupClause = [clause]);
-    }
-    let (join, columns) = level.left_join(children!(tree.fromlist), keys, &|index| {
-        vec![comparison(test.opno, test.inputcollid, [value.copy(), key.as_column(index, 1)])]
-    });
-    let is_found = construct::is_not_null(columns[0]);
-    if null_as == Some(false) {
-        return Some((join, is_found));
-    }
-    let exists =
-        |condition| make!(SubLink, subLinkType = SubLinkKind::Exists, subselect = over_rows(condition).node()).node();
-    let is_unknown = case_when(construct::is_null(value), Some(exists(None)), exists(Some(construct::is_null(key))));
-    let otherwise =
-        if null_as.is_some() { is_unknown } else { construct::and([is_unknown, build::null(BuiltinType::Bool.oid())]) };
-    Some((join, construct::or([is_found, otherwise])))
-}
-
-/// Replaces the parameter that stands for the subquery's output by the first column of the first table.
-fn with_column(node: NodeRef) -> NodeRef {
-    if node.as_param().is_some() { node.as_column(1, 1) } else { node.map_children(&mut with_column) }
+    let value = total.outputs().next()?.value();
+    let query = copy_with!(total, havingQual = Nil, targetList = Nil);
+    add_output(query, case_when(condition, Some(value), value.as_null()));
+    Some(query)
 }

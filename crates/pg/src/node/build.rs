@@ -1,8 +1,8 @@
 //! Constructors for function calls and other expressions that query rewrites need.
 
-use super::{NodeRef, Ref, comparison, list_of};
+use super::{NodeList, NodeRef, Ref, comparison, construct, list_of, make};
 use crate::catalog::operators;
-use crate::catalog::types::btree_family;
+use crate::catalog::types::{btree_family, is_collatable};
 use crate::error::OrochiError;
 use crate::pg_sys::{self, CoercionForm, Datum, Expr, FuncExpr, InvalidOid, NodeTag, Oid, SysCacheIdentifier};
 use pgrx::{FromDatum, IntoDatum};
@@ -77,12 +77,12 @@ pub fn orochi_function_name(function: Oid) -> Option<String> {
 }
 
 /// Finds a function by its declared argument types.
-pub fn function(schema: &CStr, name: &CStr, arguments: &[Oid]) -> Oid {
+pub fn find_function(schema: &CStr, name: &CStr, arguments: &[Oid]) -> Option<Oid> {
     // SAFETY: the keys are a name, an oidvector and an OID, as this cache expects.
     let found = unsafe {
         let arguments = pg_sys::buildoidvector(arguments.as_ptr(), arguments.len() as i32);
         let (cache, schema) =
-            (SysCacheIdentifier::PROCNAMEARGSNSP as i32, pg_sys::get_namespace_oid(schema.as_ptr(), false));
+            (SysCacheIdentifier::PROCNAMEARGSNSP as i32, pg_sys::get_namespace_oid(schema.as_ptr(), true));
         pg_sys::GetSysCacheOid(
             cache,
             pg_sys::Anum_pg_proc_oid as i16,
@@ -92,14 +92,44 @@ pub fn function(schema: &CStr, name: &CStr, arguments: &[Oid]) -> Oid {
             Datum::null(),
         )
     };
-    if found == InvalidOid {
+    (found != InvalidOid).then_some(found)
+}
+
+/// Like [`find_function`], but raises an error if there is none.
+pub fn function(schema: &CStr, name: &CStr, arguments: &[Oid]) -> Oid {
+    find_function(schema, name, arguments).unwrap_or_else(|| {
         OrochiError::NoSuchObject {
             what: format!("function {schema:?}.{name:?} does not exist"),
             hint: "Run ALTER EXTENSION orochi UPDATE.",
         }
-        .raise();
-    }
-    found
+        .raise()
+    })
+}
+
+/// Calls a plain aggregate, which takes the collation of its first argument. The arguments are not copied.
+pub fn aggregate(function: Oid, result_type: Oid, arguments: &[NodeRef]) -> Ref<pg_sys::Aggref> {
+    let collation = arguments.first().map_or(InvalidOid, |argument| argument.collation());
+    // These are the fields that the parser sets; the planner assigns the others.
+    make!(
+        Aggref,
+        aggfnoid = function,
+        aggtype = result_type,
+        aggcollid = if is_collatable(result_type) { collation } else { InvalidOid },
+        inputcollid = collation,
+        aggargtypes = NodeList::of_oids(arguments.iter().map(|argument| argument.result_type())),
+        args = construct::target_list(arguments.iter().copied()),
+        aggstar = arguments.is_empty(),
+        aggkind = b'n' as std::ffi::c_char,
+        aggno = -1,
+        aggtransno = -1,
+        location = -1
+    )
+}
+
+/// `count(*)`, or `count` of an argument.
+pub fn count(argument: Option<NodeRef>) -> NodeRef {
+    let function = if argument.is_some() { pg_sys::F_COUNT_ANY } else { pg_sys::F_COUNT_ };
+    aggregate(function.into(), pg_sys::INT8OID, argument.as_slice()).node()
 }
 
 /// Calls a function that needs no collation, with copies of the arguments.
@@ -129,11 +159,10 @@ pub fn constant<T: IntoDatum>(r#type: Oid, value: T) -> NodeRef {
     node
 }
 
-/// Of two expressions with the same type, which has no collation.
+/// Of two expressions with the same type and collation.
 pub fn coalesce(values: [NodeRef; 2]) -> NodeRef {
-    let (xpr, coalescetype) = (Expr { type_: NodeTag::T_CoalesceExpr }, values[0].result_type());
-    // SAFETY: the tag is set, and the children come from handles.
-    unsafe { NodeRef::alloc(pg_sys::CoalesceExpr { xpr, coalescetype, args: list_of(values), ..Default::default() }) }
+    make!(CoalesceExpr, coalescetype = values[0].result_type(), coalescecollid = values[0].collation(), args = values)
+        .node()
 }
 
 /// GREATEST or LEAST of two expressions with the same type, which has no collation.

@@ -2,7 +2,7 @@
 
 use super::{NodeRef, Ref, View, construct, set};
 use crate::compat;
-use crate::pg_sys::{self, Aggref, FuncExpr, Query, RangeTblEntry, RelabelType, SubLink};
+use crate::pg_sys::{self, Aggref, FromExpr, FuncExpr, Query, RangeTblEntry, RelabelType, SubLink};
 
 impl NodeRef {
     /// Overwrites a SubLink or FuncExpr with a no-op cast of `value`, which the planner removes.
@@ -38,6 +38,22 @@ impl Ref<Query> {
         // SAFETY: the copy is the only entry of the new query, and the index of its privileges is bounds-checked.
         unsafe { compat::copy_permissions(self.raw(), entry.raw(), query.raw()) };
         query
+    }
+
+    /// A SELECT without outputs that has copies of this query's privilege checks, for use with copies of its entries.
+    pub fn select_with_privileges(self, tree: Ref<FromExpr>) -> Self {
+        let (source, query) = (self.shallow_copy(), construct::select(tree));
+        // SAFETY: both nodes are new and distinct, so nothing else borrows them.
+        unsafe { compat::move_permissions(&mut *source.raw(), &mut *query.raw()) };
+        let own = query.copy();
+        set!(own, jointree = tree);
+        own
+    }
+
+    /// Removes the range table, FROM, WHERE, GROUP BY and HAVING.
+    pub fn remove_tables_and_groups(self) {
+        // SAFETY: the new contents have only null pointers and those of this handle's node.
+        unsafe { *self.raw() = compat::without_tables_and_groups(*self) };
     }
 }
 

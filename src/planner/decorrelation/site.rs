@@ -1,0 +1,158 @@
+//! Describes the position of a subquery: which rows it runs for, and what happens to its result.
+
+use super::level::{Level, Statement};
+use super::safety::{cannot_fail, cannot_fail_except};
+use super::sublinks::is_planned_per_row;
+use super::trees::{all_conditions, is_total, limits};
+use crate::pg::memory::stack;
+use crate::pg::node::{NodeRef, Ref, View, child, children, field, items};
+use crate::pg::pg_sys::Query;
+use crate::planner::nesting::body;
+
+/// Recognizes a subquery, or a column that has its value.
+pub type Target<'a> = &'a dyn Fn(NodeRef) -> bool;
+
+/// The conditions that can receive a subquery's result.
+///
+/// The planner may evaluate them before a join: for keys that no outer row has, or for outer rows that the domain omits.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Tests {
+    None,
+    Infallible,
+    Fallible,
+}
+
+impl Tests {
+    pub fn of(conditions: &[NodeRef], target: Target) -> Self {
+        let kind = |condition: &NodeRef| {
+            if cannot_fail_except(*condition, target) { Self::Infallible } else { Self::Fallible }
+        };
+        conditions.iter().map(kind).max().unwrap_or(Self::None)
+    }
+
+    /// If the result first passes through an expression.
+    pub fn after(self, can_fail: bool) -> Self {
+        if can_fail && self != Self::None { Self::Fallible } else { self }
+    }
+}
+
+#[derive(Clone)]
+pub struct Site {
+    /// The items of FROM that have the outer columns.
+    pub items: Vec<NodeRef>,
+    /// Conditions on those items. The result is irrelevant for rows that fail them.
+    pub filters: Vec<NodeRef>,
+    pub tests: Tests,
+    /// Whether PostgreSQL runs the subquery for every row that passes the filters.
+    pub is_exhaustive: bool,
+}
+
+/// Whether each evaluation of an expression evaluates a part of it.
+pub fn is_unconditional(node: NodeRef, target: Target) -> bool {
+    stack::check_depth();
+    let evaluates_all = match node.view() {
+        _ if target(node) => return true,
+        View::CoalesceExpr(choice) => {
+            return children!(choice.args).first().is_some_and(|first| is_unconditional(*first, target));
+        }
+        View::Aggref(call) => call.aggfilter.is_null() && call.agglevelsup == 0,
+        View::BoolExpr(logic) => logic.is_not(),
+        View::OpExpr(_)
+        | View::DistinctExpr(_)
+        | View::FuncExpr(_)
+        | View::RelabelType(_)
+        | View::CoerceViaIO(_)
+        | View::NullTest(_)
+        | View::BooleanTest(_)
+        | View::TargetEntry(_)
+        | View::List(_) => true,
+        _ => false,
+    };
+    evaluates_all && node.any_child(&mut |child| is_unconditional(child, target))
+}
+
+fn has_aggregate(node: NodeRef) -> bool {
+    node.contains_in_level(&mut |part| part.as_aggref().is_some())
+}
+
+/// Whether the first row of a query needs all of its input, because no index can provide its order.
+fn reads_all_first(query: Ref<Query>) -> bool {
+    let first_key = items!(query.sortClause, SortGroupClause).next().and_then(|clause| query.target_of(clause));
+    is_total(query) || first_key.is_some_and(|key| has_aggregate(key.value()) || is_planned_per_row(key.value()))
+}
+
+impl Statement {
+    /// Whether every row of a query's FROM and WHERE is read, and with a target, passed to that part of its outputs.
+    pub fn is_consumed(&self, query: Ref<Query>, target: Option<Target>) -> bool {
+        stack::check_depth();
+        let mut outputs = items!(query.targetList, TargetEntry);
+        let output = target.and_then(|target| outputs.find(|output| is_unconditional(output.node(), target)));
+        // A condition of HAVING without aggregates is moved to WHERE.
+        let is_filtered = child!(query.havingQual).is_some_and(|it| !it.conjuncts().into_iter().all(has_aggregate));
+        // Other outputs may be computed after the sort, for only the rows that are fetched.
+        let is_before_sort = reads_all_first(query) && output.is_none_or(|it| query.hasAggs || it.ressortgroupref != 0);
+        let stops_early = query.has_limit() && !(is_before_sort && limits(query).is_some_and(|(_, count)| count > 0));
+        if output.is_some() != target.is_some() || is_filtered || stops_early {
+            return false;
+        }
+        if self.exact.contains(&query) {
+            return true;
+        }
+        if query == self.root {
+            return !self.is_cursor || is_before_sort;
+        }
+        let mut readers = self.root.levels().into_iter().filter(|reader| *reader != query);
+        let Some((reader, index)) = readers.find_map(|reader| Some((reader, self.sole_source(reader, query)?))) else {
+            return false;
+        };
+        let Some(output) = output.filter(|output| !output.resjunk) else { return self.is_consumed(reader, None) };
+        let is_column = |node: NodeRef| {
+            node.as_var().is_some_and(|it| it.varlevelsup == 0 && it.varno == index && it.varattno == output.resno)
+        };
+        self.is_consumed(reader, Some(&is_column))
+    }
+
+    /// The index of a subquery or CTE that is all of a query's FROM and WHERE.
+    fn sole_source(&self, query: Ref<Query>, source: Ref<Query>) -> Option<i32> {
+        let tree = field!(query.jointree).filter(|tree| tree.quals.is_null())?;
+        let [only] = children!(tree.fromlist)[..] else { return None };
+        let index = only.as_table_ref()?.rtindex;
+        let entry = query.entry(index).filter(|entry| !entry.self_reference)?;
+        (self.nesting.source(query, entry) == Some(source)).then_some(index)
+    }
+
+    /// The queries whose conditions the planner could combine with a query's outputs.
+    fn readers(&self, mut query: Ref<Query>) -> Vec<Ref<Query>> {
+        let mut found = Vec::new();
+        while let Some(parent) = self.nesting.ancestor(query, 1) {
+            if items!(parent.cteList, CommonTableExpr).any(|cte| body(cte) == Some(query)) {
+                let own = query.levels();
+                found.extend(self.root.levels().into_iter().filter(|level| !own.contains(level)));
+                break;
+            }
+            found.push(parent);
+            if is_total(parent) {
+                break;
+            }
+            query = parent;
+        }
+        found
+    }
+}
+
+impl Level<'_> {
+    /// The conditions of other levels that can receive a part of this level's outputs.
+    pub fn tests_of_outputs(&self, target: Target) -> Tests {
+        let query = self.query;
+        let mut users = children!(query.targetList).into_iter().filter(|it| it.contains(&mut |part| target(part)));
+        let mut can_fail = users.any(|output| !cannot_fail_except(output, target));
+        let mut tests = Tests::None;
+        for reader in self.statement.readers(query) {
+            let mut conditions = child!(reader.jointree).map_or_else(Vec::new, all_conditions);
+            conditions.extend(child!(reader.havingQual));
+            tests = tests.max(Tests::of(&conditions, &|_| false));
+            can_fail |= reader != self.statement.root && !child!(reader.targetList).is_none_or(cannot_fail);
+        }
+        tests.after(can_fail)
+    }
+}
