@@ -19,6 +19,7 @@ from harness.querygen_compare import difference
 from harness.querygen_condition import parameterised, plain
 from harness.querygen_heaps import ColumnstoreSchema, HeapSchema
 from harness.querygen_schema import Schema
+from harness.querygen_subquery import Subqueries
 from harness.session import Outcome, ok, perform
 
 STREAMS = 2
@@ -44,6 +45,7 @@ class Stream(threading.Thread):
     """A session for each side, and schemas one after the other."""
 
     schema_type = Schema
+    queries_type = Queries
     #: The plan of one in this many queries is inspected.
     plan_interval = 8
 
@@ -97,7 +99,7 @@ class Stream(threading.Thread):
                     copy_in(session, step.sql, step.data)
 
     def _queries(self, schema, seed):
-        maker = Queries(schema, f"{seed}/queries")
+        maker = self.queries_type(schema, f"{seed}/queries")
         queries = [maker.query() for _ in range(PER_SCHEMA)]
         chances = random.Random(f"{seed}/empty")
         expected = [self._expected(query, chances) for query in queries]
@@ -186,6 +188,23 @@ class Stream(threading.Thread):
         lines = [self.schema_type(seed).script(has_icu(self.heap)), "SET search_path = h;", sql, "SET search_path = c;", *sets, sql]
         path.write_text("\n".join(lines), encoding="utf-8")
         return path
+
+
+class SubqueryStream(Stream):
+    """Compares decorrelated subqueries with PostgreSQL's subplans."""
+
+    queries_type = Subqueries
+    plan_interval = 4
+
+    def _passes(self, r):
+        # Otherwise most of these queries would be too cheap to be planned again.
+        return [{**chosen, "cpu_tuple_cost": 1} for chosen in passes(self.other, r)[:3]]
+
+    def _plan(self, query):
+        plan = perform(self.other, f"EXPLAIN (COSTS OFF) {plain(query.sql())}")
+        if not plan.error:
+            self.counts["plans"] += 1
+            self.nodes["only joins"] += not any("SubPlan" in line for line, in plan.rows)
 
 
 class HeapStream(Stream):
@@ -328,6 +347,15 @@ def test_heap_scan(make_server):
     streams = run_streams(make_server, HeapStream, schema_seeds(2 * QUERIES, "heap."))
     report(streams)
     check_shares(streams, {"scans in batches": 0.25, "scans in parallel": 0.02})
+
+
+@pytest.mark.once
+@pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
+@pytest.mark.slow
+def test_subqueries(make_server):
+    streams = run_streams(make_server, SubqueryStream, schema_seeds(QUERIES, "subqueries."))
+    report(streams)
+    check_shares(streams, {"only joins": 0.2})
 
 
 def schema_seeds(queries, prefix=""):
