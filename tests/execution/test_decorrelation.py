@@ -65,7 +65,7 @@ def test_other_keys_raise_no_errors(session):
     assert not is_rewritten(session, f"SELECT * FROM $t_a a, LATERAL (SELECT 1 / (k - 50) {MATCH} ORDER BY id LIMIT 1) l WHERE a.k * 2 < 100")
     assert is_rewritten(session, f"SELECT * FROM $t_a a, LATERAL (SELECT sum(1 / (k - 50)) {MATCH}) l WHERE a.k * 2 < 100")
     assert is_rewritten(session, f"SELECT * FROM $t_a a, LATERAL (SELECT sum(100 / (k - 50)), avg(n::float8) {MATCH}) l WHERE a.k <> 50")
-    assert not is_rewritten(session, f"SELECT CASE WHEN k <> 50 THEN (SELECT sum(100 / (k - 50)) {MATCH}) END FROM $t_a a")
+    assert is_rewritten(session, f"SELECT CASE WHEN k <> 50 THEN (SELECT sum(100 / (k - 50)) {MATCH}) END FROM $t_a a")
     assert not is_rewritten(session, f"SELECT l FROM $t_a a, LATERAL (SELECT s {MATCH} ORDER BY id LIMIT 1) l")
 
 

@@ -117,8 +117,9 @@ class Subqueries(Queries):
         quotient = f"100 / ({x}.id % {r.choice((50, 400))} - 17)"
         value = r.choice((f"(SELECT {x}.id {rows})", f"(SELECT sum({quotient}) {rows})", f"(SELECT {quotient} {rows} AND {x}.id = a.id)",
                           f"(SELECT 100 / count(*) {rows})"))
-        if r.random() < 0.4:
-            value = f"CASE WHEN a.id % 30 = {r.randrange(30)} THEN {value} END"
+        chosen = f"a.id % 30 = {r.randrange(30)}"
+        value = r.choice((value, value, f"CASE WHEN {chosen} THEN {value} END", f"(NOT {chosen} OR {value} > 5)",
+                          f"coalesce(nullif(a.id, {r.randrange(30)}), {value})"))
         return Query("failing subquery", [Item("a.id"), Item(value)], scope.source, where, codes=(_TOO_MANY_ROWS, _DIVISION_BY_ZERO))
 
     # Subqueries

@@ -19,6 +19,8 @@ SELECT k, e, grouping(k, e), (SELECT count(*) + grouping(o.k) FROM l WHERE l.k =
 SELECT k, (SELECT count(*) FROM l WHERE l.k IS NOT DISTINCT FROM o.k) FROM o WHERE k > 4 GROUP BY CUBE (k);
 SELECT k % 5, (SELECT max(z) FROM l WHERE l.id = min(o.id)) FROM o FULL JOIN d USING (k) GROUP BY k % 5;
 WITH c AS (SELECT * FROM l) SELECT k, (SELECT count(*) FROM c WHERE c.k > x.k) FROM c x GROUP BY k;
+SELECT k FROM o GROUP BY k HAVING EXISTS (SELECT FROM l WHERE l.k = o.k AND l.id < max(o.id) - 90) AND NOT EXISTS (SELECT FROM d WHERE d.k = o.k + 9);
+SELECT k FROM o GROUP BY k HAVING NOT EXISTS (SELECT FROM l WHERE l.k = o.k AND l.id < min(o.id)) AND max(e) IN (SELECT z FROM l);
 -- Beside grouping sets and recursion.
 SELECT x, y, count(*) FROM (SELECT m AS x, m AS y FROM (SELECT (SELECT max(z) FROM l WHERE l.k = o.k) m FROM o) s) t GROUP BY GROUPING SETS (x, y);
 SELECT x, y, count(*) FROM o, LATERAL (SELECT max(z) x, max(z) y FROM l WHERE l.k = o.k) s GROUP BY GROUPING SETS (x, y);
@@ -70,6 +72,14 @@ SELECT o.id FROM o, LATERAL (SELECT k FROM l WHERE l.k = o.k ORDER BY id LIMIT 1
 SELECT id, (SELECT count(*) FROM l WHERE 100 / l.z = o.k) FROM o WHERE k > 99;
 SELECT id, (SELECT count(*) FROM l WHERE 100 / l.z = o.k) FROM o WHERE k > 20 AND id < 20;
 SELECT o.id FROM o JOIN l ON l.id = o.id WHERE (o.k + l.k + l.k + l.k + l.k + l.k) / 6 < 25 AND (SELECT name FROM d WHERE d.k = least(o.k, l.k)) > 'name 2';
+SELECT id, CASE WHEN k = 9 THEN 0 WHEN e > 0 THEN (SELECT sum(100 / (k - 9)) FROM l WHERE l.k = o.k) END FROM o;
+SELECT id FROM o WHERE k = 9 OR id > (SELECT sum(100 / (k - 9)) FROM l WHERE l.k = o.k);
+SELECT id FROM o WHERE NOT (nullif(k, 9) < 0 OR id > (SELECT sum(100 / (k - 9)) FROM l WHERE l.k = o.k));
+SELECT sum((SELECT sum(100 / (k - 9)) FROM l WHERE l.k = o.k)) FILTER (WHERE k <> 9) FROM o;
+SELECT id FROM o WHERE nullif(k, 30) NOT IN (SELECT id FROM d WHERE id > 30) AND (SELECT name FROM d WHERE d.k = o.k) LIKE '%1';
+SELECT id FROM (SELECT id, k, (SELECT name FROM d WHERE d.k = o.k) m FROM o) s WHERE k NOT IN (SELECT k FROM d WHERE id > 30) AND m LIKE '%1';
+SELECT id, (SELECT count(*) FROM l WHERE l.k = o.k AND 9 / (l.k - 7 + 0) > 0 AND nullif(l.k, 7) + 0 > 0) FROM o;
+SELECT s.id FROM (SELECT o.* FROM o JOIN d ON d.id = o.id) s WHERE 100 / (SELECT count(*) FROM l WHERE l.id > s.id) = 0;
 -- Set operations.
 SELECT id, (SELECT count(*) FROM (SELECT z FROM l WHERE l.k = o.k UNION ALL SELECT id FROM d WHERE d.k < o.e) u) FROM o;
 SELECT id, e IN (SELECT z FROM l WHERE l.k = o.k AND l.id < 99 EXCEPT (SELECT 1 UNION SELECT count(*) FROM d WHERE d.k < o.k)) FROM o;

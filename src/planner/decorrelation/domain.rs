@@ -14,7 +14,7 @@ use crate::pg::pg_sys::CTEMaterialize::CTEMaterializeAlways;
 use crate::pg::pg_sys::{Query, RangeTblEntry};
 use crate::planner::column_pruning;
 use crate::planner::cte_inlining::is_materialized;
-use crate::planner::nesting::{Cte, Nesting};
+use crate::planner::nesting::{Cte, Nesting, has_joins};
 use std::ffi::CString;
 
 /// Which values a domain must have.
@@ -33,10 +33,6 @@ pub fn is_stored(cte: Cte) -> bool {
     is_materialized(cte) || cte.cterecursive
 }
 
-fn is_single_table(items: &[NodeRef]) -> bool {
-    matches!(items, [only] if only.as_table_ref().is_some())
-}
-
 impl Level<'_> {
     /// A query with `values`, which are expressions of this level, for use within one of its subqueries. It has duplicates.
     pub fn domain(&mut self, site: &Site, values: &[NodeRef], extent: Extent) -> Option<Ref<Query>> {
@@ -50,7 +46,7 @@ impl Level<'_> {
 
     fn find_domain(&mut self, site: &Site, values: &[NodeRef], extent: Extent) -> Option<Ref<Query>> {
         // The join may precede filters that involve other tables, and the rows that they would remove find no result.
-        let can_use_all = site.tests != Tests::Fallible || is_single_table(&site.items);
+        let can_use_all = site.tests != Tests::Fallible || self.is_single_scan(&site.items);
         let mut domain = None;
         if extent != Extent::Exact {
             domain = self.domain_of_table(site, values, extent);
@@ -61,7 +57,7 @@ impl Level<'_> {
         }
         let has_late_filters = site.tests == Tests::Fallible && site.filters.iter().any(|it| it.has_sublinks());
         if domain.is_none() && site.is_exhaustive && can_use_all && !has_late_filters {
-            domain = self.repeat(&site.items, site.filters.iter().copied(), values);
+            domain = self.repeat(&site.items, site.filters.iter().chain(&site.branch).copied(), values);
         }
         domain
     }
@@ -95,6 +91,30 @@ impl Level<'_> {
         is_changed
     }
 
+    /// Whether items of FROM are one relation for the planner, even after it has pulled up subqueries.
+    pub fn is_single_scan(&self, items: &[NodeRef]) -> bool {
+        let [only] = items else { return false };
+        let nesting = &self.statement.nesting;
+        let mut pending =
+            Vec::from_iter(only.as_table_ref().and_then(|it| Some((self.query, self.query.entry(it.rtindex)?))));
+        let is_table = !pending.is_empty();
+        while let Some((query, entry)) = pending.pop() {
+            let is_separate = |source: &Ref<Query>| {
+                source.is_grouped()
+                    || source.has_limit()
+                    || source.hasWindowFuncs
+                    || !source.setOperations.is_null()
+                    || nesting.cte(query, entry).is_some_and(is_stored)
+            };
+            let Some(source) = nesting.source(query, entry).filter(|source| !is_separate(source)) else { continue };
+            if has_joins(source) {
+                return false;
+            }
+            pending.extend(source.entries().map(|entry| (source, entry)));
+        }
+        is_table
+    }
+
     /// If all values come from one table: that table with its own filters.
     fn domain_of_table(&mut self, site: &Site, values: &[NodeRef], extent: Extent) -> Option<Ref<Query>> {
         let index = columns_of_level(*values.first()?, 0).first()?.varno;
@@ -103,6 +123,9 @@ impl Level<'_> {
             return None;
         }
         let table = [table_ref(index)];
+        if site.tests == Tests::Fallible && !self.is_single_scan(&table) {
+            return None;
+        }
         let domain = if is_preserved(self.tree.node(), index) {
             let filters =
                 site.filters.iter().filter(|filter| is_of_table(filter) && is_optional_filter(**filter, site));

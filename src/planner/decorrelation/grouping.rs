@@ -4,8 +4,8 @@
 //! and now belong to a query without groups.
 
 use super::level::Level;
-use super::sublinks;
-use super::trees::{add_output, add_source, move_down, separate_equal_outputs};
+use super::sublinks::{self, becomes_join, depends_on_row};
+use super::trees::{add_output, add_source, is_true, move_down, separate_equal_outputs};
 use crate::pg::compat;
 use crate::pg::node::construct::{all_of, from, table_ref};
 use crate::pg::node::{Nil, NodeList, NodeRef, Ref, View, child, copy_with, items, set};
@@ -14,7 +14,8 @@ use crate::pg::pg_sys::{Query, TargetEntry};
 pub fn rewrite(level: &mut Level<'_>) -> bool {
     let query = level.query;
     let mut clauses = child!(query.targetList).into_iter().chain(child!(query.havingQual));
-    let mut is_wanted = |node: NodeRef| node.as_sublink().is_some_and(|link| level.is_in_scope(link));
+    let mut is_wanted =
+        |node: NodeRef| node.as_sublink().is_some_and(|link| depends_on_row(link) && level.is_in_scope(link));
     if query.groupClause.is_null() || query.hasTargetSRFs || !clauses.any(|it| it.contains_in_level(&mut is_wanted)) {
         return false;
     }
@@ -44,7 +45,9 @@ fn split(query: Ref<Query>) -> Option<()> {
     let outputs: Vec<Ref<TargetEntry>> = outputs.collect();
     let conditions = child!(query.havingQual).map_or_else(Vec::new, NodeRef::conjuncts);
     let (late, early): (Vec<_>, Vec<_>) = conditions.into_iter().partition(|condition| condition.has_sublinks());
-    let tree = from([table_ref(1)], late.into_iter().map(|condition| aggregation.lift(condition, 0)));
+    let late = late.into_iter().map(|condition| aggregation.lift(condition, 0));
+    // PostgreSQL's own semi join would not consider whether the subquery can fail for other rows.
+    let tree = from([table_ref(1)], late.map(|it| if becomes_join(it) { is_true(it) } else { it }));
     if !aggregation.is_valid {
         return None;
     }

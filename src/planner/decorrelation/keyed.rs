@@ -69,7 +69,7 @@ impl Level<'_> {
             return None;
         }
         let has_one_row = is_total(query);
-        let keys = self.find_keys(query, site, has_one_row).filter(|keys| has_one_row || !keys.is_empty())?;
+        let keys = self.find_keys(query, site).filter(|keys| has_one_row || !keys.is_empty())?;
         expose_outputs(query);
         let outputs = query.outputs().count();
         let clauses = keys.iter().map(|key| add_key(query, key.inner)).collect::<Option<Vec<_>>>()?;

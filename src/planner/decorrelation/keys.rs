@@ -4,23 +4,21 @@
 //! correlated only by equalities, their inner sides are substituted for the domain.
 
 use super::Form;
-use super::domain::{Extent, is_stored};
+use super::domain::Extent;
 use super::level::Level;
 use super::safety::{cannot_fail, has_identity};
 use super::site::Site;
 use super::trees::{
     add_conditions, add_key, add_source, all_conditions, columns, columns_of_level, conditions, hoist_conditions,
-    outer_columns,
+    is_total, outer_columns,
 };
 use crate::pg::OidExt;
 use crate::pg::catalog::collation::equal_by_bytes;
 use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::catalog::{self, BuiltinType, TypeKind, operators, types};
 use crate::pg::node::construct::{self, all_of, from, table_ref};
-use crate::pg::node::infallible::compares;
 use crate::pg::node::{
-    JoinKind, Nil, NodeList, NodeRef, Ref, SubLinkKind, View, case_when, child, children, comparison, field, make,
-    nodes, set,
+    JoinKind, Nil, NodeList, NodeRef, Ref, SubLinkKind, View, child, children, comparison, field, make, nodes, set,
 };
 use crate::pg::pg_sys::{self, FromExpr, NodeTag, Oid, Query, Var};
 
@@ -99,7 +97,7 @@ fn image(value: NodeRef) -> NodeRef {
 }
 
 /// Of a part of a subquery.
-fn is_correlated(node: NodeRef) -> bool {
+pub fn is_correlated(node: NodeRef) -> bool {
     node.has_columns_of_level(1)
 }
 
@@ -108,89 +106,28 @@ fn is_strict(condition: NodeRef) -> bool {
     !condition.is_nonstrict() && !condition.contains(&mut |node| matches!(node.view(), View::ScalarArrayOpExpr(_)))
 }
 
-/// Whether a condition fails for all rows or for none, as `t.k = o.k + 1`. An index scan also evaluates such an operand first.
-fn fails_by_key_only(condition: NodeRef) -> bool {
-    let is_safe = |side: &NodeRef| cannot_fail(*side) || !(side.has_columns() || side.has_sublinks());
-    let clause = condition.as_op().filter(|clause| compares(clause.opno));
-    clause.and_then(Ref::operands).is_some_and(|sides| sides.iter().all(is_safe))
-}
-
 impl Level<'_> {
-    /// Makes a copy of a subquery independent of this level. With `reads_all`, each of its executions reads all of its input.
-    pub fn find_keys(&mut self, query: Ref<Query>, site: &Site, reads_all: bool) -> Option<Vec<Key>> {
+    /// Makes a copy of a subquery independent of this level.
+    pub fn find_keys(&mut self, query: Ref<Query>, site: &Site) -> Option<Vec<Key>> {
         let tree = field!(query.jointree).filter(|tree| !tree.fromlist.is_null())?;
         hoist_conditions(tree, &is_correlated);
-        if self.can_precompute(query) {
-            return match substitute(query, tree) {
-                Some(keys) if self.statement.form == Form::Restricted => {
-                    self.statement.is_restricted |= self.restrict(query, site, &keys, Extent::NonNull).is_some();
-                    Some(keys)
-                }
-                Some(keys) => Some(keys),
-                None => self.join_domain(query, site, false),
-            };
+        if !self.can_precompute(query) {
+            return self.find_exact_keys(query, tree, site, is_total(query) && !site.may_stop_early);
         }
-        if !site.is_exhaustive || !reads_all || query.node().is_volatile() {
-            return None;
+        let Some(keys) = substitute(query, tree) else { return self.join_domain(query, site, false) };
+        if self.statement.form == Form::Restricted && self.restrict(query, site, &keys, Extent::NonNull).is_some() {
+            self.statement.is_restricted = true;
         }
-        self.statement.exact.push(query);
-        self.find_exact_keys(query, tree, site)
-    }
-
-    /// For a subquery that can fail, and so must evaluate nothing that PostgreSQL would not.
-    fn find_exact_keys(&mut self, query: Ref<Query>, tree: Ref<FromExpr>, site: &Site) -> Option<Vec<Key>> {
-        hoist_conditions(tree, &|_| true);
-        let input = query.copy();
-        set!(input, targetList = Nil);
-        set!(field!(input.jointree)?, quals = Nil);
-        let is_single_table = matches!(children!(tree.fromlist)[..], [only] if only.as_table_ref().is_some());
-        let mut needs_gate = !self.can_precompute(input);
-        if needs_gate && !(is_single_table && self.reads_stored_cte(input)) {
-            return None;
-        }
-        let (mut risky, mut guards) = (Vec::new(), Vec::new());
-        for condition in conditions(tree.node()) {
-            // The subqueries of a condition can read CTEs.
-            let probe = input.copy();
-            add_conditions(field!(probe.jointree)?, [condition.copy()]);
-            let is_safe = if condition.has_sublinks() { self.can_precompute(probe) } else { cannot_fail(condition) };
-            if is_safe || fails_by_key_only(condition) { guards.push(condition) } else { risky.push(condition) }
-        }
-        match risky[..] {
-            [] if !needs_gate && guards.iter().all(|guard| cannot_fail(*guard)) => {
-                if let Some(keys) = substitute(query, tree) {
-                    self.restrict(query, site, &keys, Extent::Exact)?;
-                    return Some(keys);
-                }
-            }
-            [] => {}
-            [_] if guards.is_empty() && is_single_table => needs_gate = true,
-            // In whichever order PostgreSQL tests them, it evaluates a condition for the rows that pass all others.
-            [last] if !guards.is_empty() => {
-                needs_gate |= !guards.iter().any(|guard| is_correlated(*guard));
-                let guarded =
-                    case_when(construct::and(guards.iter().map(|it| it.copy())), Some(last), construct::boolean(false));
-                set!(tree, quals = all_of(guards.into_iter().chain([guarded])));
-            }
-            _ => return None,
-        }
-        if needs_gate {
-            // Without outer rows, nothing must be evaluated.
-            let rows = self.domain(site, &[], Extent::Exact)?;
-            add_conditions(tree, [make!(SubLink, subLinkType = SubLinkKind::Exists, subselect = rows.node()).node()]);
-            set!(query, hasSubLinks = true);
-        }
-        self.join_domain(query, site, true)
-    }
-
-    fn reads_stored_cte(&self, query: Ref<Query>) -> bool {
-        query.entries().any(|entry| self.statement.nesting.cte(query, entry).is_some_and(is_stored))
+        Some(keys)
     }
 
     /// Adds the semi join `(inner sides) IN (domain)`, if that can remove anything.
-    fn restrict(&mut self, query: Ref<Query>, site: &Site, keys: &[Key], extent: Extent) -> Option<()> {
+    pub fn restrict(&mut self, query: Ref<Query>, site: &Site, keys: &[Key], extent: Extent) -> Option<()> {
         let values: Vec<_> = keys.iter().map(|key| key.outer).collect();
-        let domain = self.domain(site, &values, extent).filter(|_| !keys.is_empty())?;
+        if values.is_empty() {
+            return None;
+        }
+        let domain = self.domain(site, &values, extent)?;
         if extent != Extent::Exact && child!(domain.jointree).is_none_or(|tree| all_conditions(tree).is_empty()) {
             return None;
         }
@@ -257,7 +194,7 @@ impl Level<'_> {
     }
 
     /// Joins a subquery with its domain, and redirects its outer references at all depths to that.
-    fn join_domain(&mut self, query: Ref<Query>, site: &Site, is_exact: bool) -> Option<Vec<Key>> {
+    pub fn join_domain(&mut self, query: Ref<Query>, site: &Site, is_exact: bool) -> Option<Vec<Key>> {
         let tree = field!(query.jointree)?;
         // If a strict condition has a column, then NULL selects no rows.
         let strict_conditions = conditions(tree.node()).into_iter().filter(|condition| is_strict(*condition));
@@ -299,7 +236,7 @@ pub fn redirect(column: Ref<Var>, keys: &[Key], index: i32, levels: u32) -> Opti
 }
 
 /// Takes the equalities with the outer query out of WHERE, if there is no other correlation.
-fn substitute(query: Ref<Query>, tree: Ref<FromExpr>) -> Option<Vec<Key>> {
+pub fn substitute(query: Ref<Query>, tree: Ref<FromExpr>) -> Option<Vec<Key>> {
     let original = child!(tree.quals);
     let (mut keys, mut local) = (Vec::new(), Vec::new());
     for condition in conditions(tree.node()) {

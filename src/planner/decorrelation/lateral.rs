@@ -138,7 +138,7 @@ impl Lateral {
         if !query.is_grouped() {
             tests = tests.max(level.tests_of_outputs(&is_result));
         }
-        Site { items: left.to_vec(), filters, tests, is_exhaustive }
+        Site { items: left.to_vec(), filters, branch: Vec::new(), tests, is_exhaustive, may_stop_early: false }
     }
 
     /// Joins the aggregates to `left`. The subquery only computes its outputs from them, and the planner pulls it up.

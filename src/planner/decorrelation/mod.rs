@@ -7,11 +7,14 @@
 //!
 //! [`sublinks`], [`grouping`] and [`lateral`] find subqueries and describe their [`site`]. [`rows`] and [`quantified`] reduce each kind to
 //! aggregates or EXISTS. [`keys`] removes the correlation with the help of a [`domain`], and [`keyed`] and [`totals`] build the join.
+//! [`safety`], [`exact`] and [`guards`] prevent errors that PostgreSQL would not raise.
 
 mod branches;
 mod domain;
 mod estimate;
+mod exact;
 mod grouping;
+mod guards;
 mod keyed;
 mod keys;
 mod lateral;

@@ -7,7 +7,7 @@ use super::sublinks;
 use super::trees::{add_key, add_output, add_row_number, column_name, move_down, own_columns};
 use crate::pg::catalog::BuiltinType;
 use crate::pg::node::construct::{alias, from, subquery_entry, table_ref};
-use crate::pg::node::{NodeList, Ref, bigint, build, child, children, items, nodes, set};
+use crate::pg::node::{EntryKind, NodeList, Ref, bigint, build, child, children, items, nodes, set};
 use crate::pg::pg_sys::Query;
 use crate::planner::row_order::mark_unordered;
 
@@ -28,7 +28,8 @@ pub fn rewrite(level: &mut Level<'_>) -> bool {
     }
     let Some(numbered) = numbered_source(query, index) else { return false };
     // Filters are no longer pushed into the source.
-    if child!(tree.quals).is_some() && !level.can_precompute(numbered) {
+    let is_function = query.entry(index).is_some_and(|entry| entry.kind() == EntryKind::Function);
+    if child!(tree.quals).is_some() && !is_function && !level.can_precompute(numbered) {
         return false;
     }
     let original = query.shallow_copy();

@@ -4,13 +4,14 @@
 
 use super::rows::{Rows, extreme};
 use super::safety::cannot_fail;
+use super::trees::link;
 use crate::pg::OidExt;
 use crate::pg::catalog::{BuiltinType, operators, types};
 use crate::pg::node::build::{self, Strategy, count};
 use crate::pg::node::construct::{and, boolean, is_null, not, or};
 use crate::pg::node::infallible::compares;
-use crate::pg::node::{NodeRef, Ref, SubLinkKind, bigint, case_when, child, children, comparison, make, set};
-use crate::pg::pg_sys::{OpExpr, Query, SubLink};
+use crate::pg::node::{NodeRef, Ref, SubLinkKind, bigint, case_when, child, children, comparison, set};
+use crate::pg::pg_sys::{OpExpr, SubLink};
 
 /// An equivalent expression with new subqueries. `null_as` is the truth value that has the same effect as NULL, if any.
 pub fn expand(link: Ref<SubLink>, null_as: Option<bool>) -> Option<NodeRef> {
@@ -40,10 +41,6 @@ fn with_outputs(node: NodeRef, rows: &Rows) -> NodeRef {
     output.unwrap_or_else(|| node.map_children(&mut |child| with_outputs(child, rows)))
 }
 
-fn link(kind: SubLinkKind, query: Ref<Query>) -> NodeRef {
-    make!(SubLink, subLinkType = kind, subselect = query.node(), location = -1).node()
-}
-
 fn null_if(condition: NodeRef) -> NodeRef {
     and([condition, build::null(BuiltinType::Bool.oid())])
 }
@@ -53,6 +50,10 @@ fn expand_any(rows: Rows, test: NodeRef, needs_null: bool) -> Option<NodeRef> {
     let test = with_outputs(test, &rows);
     if let Some(value) = test.as_op().and_then(|clause| by_extremes(clause, needs_null)) {
         return Some(link(SubLinkKind::Scalar, rows.total(value)));
+    }
+    // It would be evaluated even if there are no rows.
+    if !cannot_fail(test) {
+        return None;
     }
     let exists = |conditions: &[NodeRef]| {
         Some(link(SubLinkKind::Exists, rows.filtered(conditions.iter().map(|condition| condition.copy()))?))

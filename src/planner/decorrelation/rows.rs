@@ -29,6 +29,12 @@ fn has_single_row(row_count: i64) -> bool {
     row_count == 1
 }
 
+/// Whether an expression calls [`has_single_row`].
+pub fn has_row_check(node: NodeRef) -> bool {
+    let is_check = |function| build::orochi_function_name(function).is_some_and(|name| name == "has_single_row");
+    node.contains_in_level(&mut |part| part.as_func().is_some_and(|call| is_check(call.funcid)))
+}
+
 /// A query with only FROM and WHERE that has the rows of a subquery.
 pub struct Rows {
     query: Ref<Query>,

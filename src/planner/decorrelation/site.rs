@@ -4,8 +4,11 @@ use super::level::{Level, Statement};
 use super::safety::{cannot_fail, cannot_fail_except};
 use super::sublinks::is_planned_per_row;
 use super::trees::{all_conditions, is_total, limits};
+use crate::pg::catalog::BuiltinType::Bool;
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Ref, View, child, children, field, items};
+use crate::pg::node::construct::is_null;
+use crate::pg::node::{NodeRef, Ref, View, child, children, field, items, make};
+use crate::pg::pg_sys::BoolTestType::{IS_NOT_TRUE, IS_TRUE};
 use crate::pg::pg_sys::Query;
 use crate::planner::nesting::body;
 
@@ -42,33 +45,88 @@ pub struct Site {
     pub items: Vec<NodeRef>,
     /// Conditions on those items. The result is irrelevant for rows that fail them.
     pub filters: Vec<NodeRef>,
+    /// Conditions of the expression around the subquery, such as those of a CASE, under which it is evaluated.
+    pub branch: Vec<NodeRef>,
     pub tests: Tests,
-    /// Whether PostgreSQL runs the subquery for every row that passes the filters.
+    /// Whether PostgreSQL runs the subquery for every row that passes the filters and takes the branch.
     pub is_exhaustive: bool,
+    /// Whether it stands for a search, which can end before its last row even if it now aggregates.
+    pub may_stop_early: bool,
 }
 
-/// Whether each evaluation of an expression evaluates a part of it.
-pub fn is_unconditional(node: NodeRef, target: Target) -> bool {
+fn is_not_true(condition: NodeRef) -> NodeRef {
+    make!(BooleanTest, arg = condition, booltesttype = IS_NOT_TRUE, location = -1).node()
+}
+
+/// The conditions under which an expression evaluates a part of it; `None` if they are unknown, or it has no such part.
+pub fn branch_to(node: NodeRef, target: Target) -> Option<Vec<NodeRef>> {
     stack::check_depth();
-    let evaluates_all = match node.view() {
-        _ if target(node) => return true,
+    if target(node) {
+        return Some(Vec::new());
+    }
+    let within = |part: NodeRef, conditions: &[NodeRef]| Some([conditions, &branch_to(part, target)?].concat());
+    match node.view() {
         View::CoalesceExpr(choice) => {
-            return children!(choice.args).first().is_some_and(|first| is_unconditional(*first, target));
+            let parts = children!(choice.args);
+            let nulls: Vec<_> = parts.iter().copied().map(is_null).collect();
+            parts.iter().enumerate().find_map(|(at, part)| within(*part, &nulls[..at]))
         }
-        View::Aggref(call) => call.aggfilter.is_null() && call.agglevelsup == 0,
-        View::BoolExpr(logic) => logic.is_not(),
+        View::CaseExpr(case) if case.arg.is_null() => {
+            let mut skipped = Vec::new();
+            for when in items!(case.args, CaseWhen) {
+                let (test, result) = (child!(when.expr)?, child!(when.result)?);
+                if let Some(found) =
+                    within(test, &skipped).or_else(|| within(result, &[&skipped[..], &[test]].concat()))
+                {
+                    return Some(found);
+                }
+                skipped.push(is_not_true(test));
+            }
+            within(child!(case.defresult)?, &skipped)
+        }
+        // The result must not depend on the part for other rows, so it has to be the last operand.
+        View::BoolExpr(logic) if logic.is_or() => {
+            let mut parts = children!(logic.args);
+            let last = parts.pop()?;
+            within(last, &Vec::from_iter(parts.into_iter().map(is_not_true)))
+        }
+        View::BoolExpr(logic) if logic.is_and() => None,
+        View::BooleanTest(test) if test.booltesttype == IS_TRUE => {
+            let mut parts = child!(test.arg)?.conjuncts();
+            let last = parts.pop()?;
+            // AND continues after NULL.
+            within(last, &parts).filter(|_| parts.iter().all(|part| matches!(part.view(), View::BooleanTest(_))))
+        }
+        View::Aggref(call) if call.agglevelsup == 0 => {
+            let filter = child!(call.aggfilter);
+            filter.and_then(|it| branch_to(it, target)).or_else(|| within(child!(call.args)?, filter.as_slice()))
+        }
         View::OpExpr(_)
         | View::DistinctExpr(_)
+        | View::NullIfExpr(_)
         | View::FuncExpr(_)
         | View::RelabelType(_)
         | View::CoerceViaIO(_)
+        | View::BoolExpr(_)
         | View::NullTest(_)
         | View::BooleanTest(_)
         | View::TargetEntry(_)
-        | View::List(_) => true,
-        _ => false,
-    };
-    evaluates_all && node.any_child(&mut |child| is_unconditional(child, target))
+        | View::List(_) => {
+            let mut found = None;
+            node.for_each_child(|child| found = found.take().or_else(|| branch_to(child, target)));
+            // In WHERE, the planner turns a negated OR into conjuncts, which end at NULL.
+            let compares_truth =
+                node.as_op().and_then(Ref::operands).is_some_and(|[left, _]| Bool.is(left.result_type()));
+            found.filter(|conditions: &Vec<_>| {
+                conditions.is_empty() || !(compares_truth || node.as_bool_expr().is_some())
+            })
+        }
+        _ => None,
+    }
+}
+
+fn is_unconditional(node: NodeRef, target: Target) -> bool {
+    branch_to(node, target).is_some_and(|conditions| conditions.is_empty())
 }
 
 fn has_aggregate(node: NodeRef) -> bool {

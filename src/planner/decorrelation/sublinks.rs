@@ -1,21 +1,19 @@
 //! Replaces the subquery expressions that PostgreSQL evaluates for each input row by columns of left joins.
 
+use super::guards::{keep_guards, order_subplans};
 use super::level::Level;
 use super::rows::Rows;
 use super::safety::cannot_fail;
-use super::site::{Site, Tests, is_unconditional};
+use super::site::{Site, Tests, branch_to};
 use super::totals::shield;
 use super::trees::{
-    DECORRELATED, add_output, columns_of_level, conditions, hoist_conditions, is_preserved, is_total, limits,
-    outer_columns,
+    DECORRELATED, add_output, columns_of_level, conditions, hoist_conditions, is_total, limits, outer_columns,
 };
 use super::{Form, Scope, may_prefer_scans, quantified};
-use crate::pg::node::construct::{self, all_of};
-use crate::pg::node::{
-    Nil, NodeRef, Ref, SubLinkKind, View, case_when, child, children, copy_with, field, items, make, set,
-};
+use crate::pg::node::construct;
+use crate::pg::node::{Nil, NodeRef, Ref, SubLinkKind, View, case_when, child, children, copy_with, field, items, set};
 use crate::pg::pg_sys::BoolTestType::IS_TRUE;
-use crate::pg::pg_sys::{FromExpr, Query, SubLink};
+use crate::pg::pg_sys::{Query, SubLink, TargetEntry};
 
 /// Where a subquery expression stands.
 #[derive(Clone, Copy)]
@@ -70,7 +68,7 @@ fn negated_link(condition: NodeRef) -> Option<Ref<SubLink>> {
 }
 
 /// Whether PostgreSQL makes a semi or anti join of a conjunct of WHERE, and leaves no reference to its level in a subplan.
-fn becomes_join(condition: NodeRef) -> bool {
+pub fn becomes_join(condition: NodeRef) -> bool {
     let negated = negated_link(condition).filter(|link| link.kind() == SubLinkKind::Exists);
     let Some((link, query)) = condition.as_sublink().or(negated).and_then(|link| Some((link, link.query()?))) else {
         return false;
@@ -91,23 +89,13 @@ fn becomes_join(condition: NodeRef) -> bool {
 
 /// Whether a subquery expression depends on the current row. PostgreSQL evaluates the others once.
 pub fn depends_on_row(link: Ref<SubLink>) -> bool {
-    link.node().has_columns_of_level(0)
+    let mut is_of_group = |node: NodeRef| node.as_aggref().is_some();
+    link.node().has_columns_of_level(0) || link.node().contains_in_level(&mut is_of_group)
 }
 
 /// Whether a conjunct of WHERE has a subplan.
 pub fn is_planned_per_row(condition: NodeRef) -> bool {
     !becomes_join(condition) && condition.contains_in_level(&mut |node| node.as_sublink().is_some_and(depends_on_row))
-}
-
-/// A join delays a condition, which may have protected another from an error. So these are combined, with the fallible ones last.
-fn fix_order_of_subplans(level: &Level<'_>) {
-    let (mut late, others): (Vec<_>, Vec<_>) =
-        conditions(level.tree.node()).into_iter().partition(|condition| is_planned_per_row(*condition));
-    if late.len() > 1 && !late.iter().all(|condition| cannot_fail(*condition)) {
-        late.sort_by_key(|condition| !cannot_fail(*condition));
-        let all = make!(BooleanTest, arg = construct::and(late), booltesttype = IS_TRUE, location = -1);
-        set!(level.tree, quals = all_of(others.into_iter().chain([all.node()])));
-    }
 }
 
 fn occurrences(level: &Level<'_>) -> Vec<Occurrence> {
@@ -141,12 +129,13 @@ pub fn rewrite(level: &mut Level<'_>) -> bool {
     if occurrences(level).is_empty() {
         return false;
     }
-    fix_order_of_subplans(level);
+    order_subplans(level);
     // Domains repeat the level as it was before any join.
     let input = tree.copy();
     let mut is_changed = false;
-    for occurrence in occurrences(level) {
-        let site = level.site_of(occurrence, children!(input.fromlist), conditions(input.node()));
+    let with_site = |it: Occurrence| (it, level.site_of(it, children!(input.fromlist), conditions(input.node())));
+    let pending: Vec<_> = occurrences(level).into_iter().map(with_site).collect();
+    for (occurrence, site) in pending {
         let (entries, ctes) = (children!(query.rtable), children!(query.cteList));
         let items = children!(tree.fromlist);
         match level.join_occurrence(occurrence, &site) {
@@ -167,27 +156,6 @@ pub fn rewrite(level: &mut Level<'_>) -> bool {
     is_changed
 }
 
-/// PostgreSQL tests a condition with a subplan after the others of the same join, because it costs more. Its replacement may not.
-fn keep_guards(tree: Ref<FromExpr>, originals: &[NodeRef]) {
-    let is_scan_filter = |condition: NodeRef| {
-        let columns = columns_of_level(condition, 0);
-        columns.iter().all(|column| column.varno == columns[0].varno && is_preserved(tree.node(), column.varno))
-    };
-    let guarded = conditions(tree.node()).into_iter().zip(originals).map(|(condition, original)| {
-        let tables: Vec<_> = columns_of_level(*original, 0).iter().map(|column| column.varno).collect();
-        let is_guard = |other: &NodeRef| {
-            !(other.has_sublinks() || other.is_volatile() || is_scan_filter(*other))
-                && columns_of_level(*other, 0).iter().all(|column| tables.contains(&column.varno))
-        };
-        let guards: Vec<_> = originals.iter().copied().filter(is_guard).map(NodeRef::copy).collect();
-        if guards.is_empty() || condition.equals(*original) || cannot_fail(condition) {
-            return condition;
-        }
-        case_when(construct::and(guards), Some(condition), construct::boolean(false))
-    });
-    set!(tree, quals = all_of(guarded));
-}
-
 impl Level<'_> {
     pub fn is_in_scope(&self, link: Ref<SubLink>) -> bool {
         let Some(query) = link.query() else { return false };
@@ -206,24 +174,39 @@ impl Level<'_> {
 
     fn site_of(&self, occurrence: Occurrence, items: Vec<NodeRef>, mut filters: Vec<NodeRef>) -> Site {
         let is_link = |node: NodeRef| node.is(occurrence.link.node());
-        let (tests, is_exhaustive) = match occurrence.clause {
+        let (query, statement) = (self.query, &*self.statement);
+        // The output or aggregate that has the subquery.
+        let find_root = |is_root: &dyn Fn(NodeRef) -> bool| {
+            let mut found = None;
+            child!(query.targetList)?.contains_in_level(&mut |node| {
+                found = Some(node).filter(|node| is_root(*node) && node.contains_in_level(&mut |it| is_link(it)));
+                found.is_some()
+            });
+            found.filter(|root| statement.is_consumed(self.query, Some(&|node: NodeRef| node.is(*root))))
+        };
+        // The expression around the subquery, if it is evaluated for every row that passes the filters.
+        let (tests, root) = match occurrence.clause {
             Clause::Where(at) => {
                 filters.remove(at);
                 let condition = conditions(self.tree.node())[at];
                 // In a scan, PostgreSQL tests the cheaper conditions first. In a join, the subquery may protect the others.
-                let is_scan = matches!(items[..], [only] if only.as_table_ref().is_some());
-                let is_independent = |node: &NodeRef| !is_planned_per_row(*node) && (is_scan || cannot_fail(*node));
-                let is_exhaustive = is_unconditional(condition, &is_link)
-                    && filters.iter().all(is_independent)
-                    && (is_scan || items.iter().all(|item| cannot_fail(*item)))
-                    && self.statement.is_consumed(self.query, None);
-                (Tests::of(&[condition], &is_link), is_exhaustive)
+                let is_scan = self.is_single_scan(&items);
+                let is_last = !filters.iter().any(|filter| is_planned_per_row(*filter))
+                    && (is_scan || filters.iter().chain(&items).all(|node| cannot_fail(*node)));
+                let root = (is_last && statement.is_consumed(self.query, None)).then_some(condition);
+                (Tests::of(&[condition], &is_link), root)
             }
-            Clause::Output => (self.tests_of_outputs(&is_link), self.statement.is_consumed(self.query, Some(&is_link))),
-            Clause::Aggregate => (Tests::None, self.statement.is_consumed(self.query, Some(&is_link))),
-            Clause::GroupKey => (Tests::Fallible, false),
+            Clause::Output => {
+                (self.tests_of_outputs(&is_link), find_root(&|node| node.cast::<TargetEntry>().is_some()))
+            }
+            Clause::Aggregate => (Tests::None, find_root(&|node| node.as_aggref().is_some())),
+            Clause::GroupKey => (Tests::Fallible, None),
         };
-        Site { items, filters, tests, is_exhaustive }
+        let is_filter = |condition: &NodeRef| cannot_fail(*condition) && !condition.has_window_functions();
+        let branch = root.and_then(|root| branch_to(root, &is_link)).filter(|branch| branch.iter().all(is_filter));
+        let is_exhaustive = branch.is_some();
+        let branch = branch.unwrap_or_default().into_iter().map(NodeRef::copy).collect();
+        Site { items, filters, branch, tests, is_exhaustive, may_stop_early: false }
     }
 
     /// Extends FROM, and returns the expression that replaces the subquery.
@@ -255,7 +238,7 @@ impl Level<'_> {
 
     /// Joins the subqueries that replace a comparison with ANY or ALL, which stops at the first row that decides it.
     fn join_expansion(&mut self, expansion: NodeRef, site: &Site, mut is_anti_join: bool) -> Option<NodeRef> {
-        let site = Site { is_exhaustive: false, ..site.clone() };
+        let site = Site { may_stop_early: true, ..site.clone() };
         let mut parts = Vec::new();
         collect(expansion, Clause::Output, None, &mut parts);
         let is_repeated = parts.len() > 1;

@@ -4,7 +4,9 @@ use crate::pg::OidExt;
 use crate::pg::catalog::BuiltinType;
 use crate::pg::memory::stack;
 use crate::pg::node::construct::{self, all_of};
-use crate::pg::node::{EntryKind, JoinKind, NodeList, NodeRef, Ref, View, c_string, child, children, items, make, set};
+use crate::pg::node::{
+    EntryKind, JoinKind, NodeList, NodeRef, Ref, SubLinkKind, View, c_string, child, children, items, make, set,
+};
 use crate::pg::pg_sys::{self, FromExpr, Oid, Query, TargetEntry, Var};
 use std::ffi::CStr;
 
@@ -104,6 +106,11 @@ pub fn add_source(query: Ref<Query>, subquery: Ref<Query>, name: &CStr) -> i32 {
     query.add_entry(entry)
 }
 
+/// A subquery expression without a comparison.
+pub fn link(kind: SubLinkKind, query: Ref<Query>) -> NodeRef {
+    make!(SubLink, subLinkType = kind, subselect = query.node(), location = -1).node()
+}
+
 /// References to the outputs of a subquery with this range table index.
 pub fn columns(subquery: Ref<Query>, index: i32) -> Vec<NodeRef> {
     subquery.outputs().map(|output| output.value().as_column(index, output.resno)).collect()
@@ -181,6 +188,15 @@ pub fn all_conditions(item: NodeRef) -> Vec<NodeRef> {
 
 pub fn add_conditions(tree: Ref<FromExpr>, added: impl IntoIterator<Item = NodeRef>) {
     set!(tree, quals = all_of(conditions(tree.node()).into_iter().chain(added)));
+}
+
+pub fn is_true(condition: NodeRef) -> NodeRef {
+    make!(BooleanTest, arg = condition, booltesttype = pg_sys::BoolTestType::IS_TRUE, location = -1).node()
+}
+
+/// A conjunction that ends at the first condition that is not true, as WHERE does. A plain AND continues after NULL.
+pub fn in_order(conditions: Vec<NodeRef>) -> Option<NodeRef> {
+    all_of(conditions.into_iter().map(is_true)).map(is_true)
 }
 
 /// Moves conditions of inner joins to WHERE, where they have the same effect.
