@@ -48,6 +48,7 @@ def test_every_kind_and_clause(session):
         f"SELECT k FROM o GROUP BY k HAVING count(*) < ({count} < o.k) ORDER BY ({count} = max(o.id))",
         f"SELECT k, z, ({count} = o.k) FROM o GROUP BY ROLLUP (k, z)",
         "SELECT k FROM o GROUP BY k ORDER BY (SELECT avg(f) FROM v WHERE v.k = o.k) LIMIT 5",
+        f"SELECT rank() OVER (ORDER BY id), ({count} = w.k) FROM v w",
         f"{steps} SELECT k, ({count} = r.k) FROM r",
         f"{steps} SELECT id, (SELECT count(*) FROM r WHERE r.k < v.z) FROM v",
         "SELECT * FROM o WHERE n >= ALL (SELECT n FROM v WHERE z = 1)",

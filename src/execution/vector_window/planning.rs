@@ -207,7 +207,10 @@ impl Builder<'_> {
         let computed = NodeList::of(window.calls.iter().copied());
         let filters = NodeList::of(self.conditions.iter().copied().filter(|_| original.topwindow));
         let unit = input.rows * costs::cpu_operator_cost();
-        let cost = [input_cost(self.root, input) + unit * window.calls.len() as f64 * FUNCTION_COST, unit * ROW_COST];
+        let functions = unit * window.calls.len() as f64 * FUNCTION_COST;
+        // The outputs can have subplans.
+        let outputs = rows * (window.target.cost.per_tuple - input.target().cost.per_tuple).max(0.0);
+        let cost = [input_cost(self.root, input) + functions + outputs, unit * ROW_COST];
         let path = OperatorPlan { computed, expressions, filters }
             .path(&node::PATH_TYPE, self.rel, input, private, cost)
             .header();
