@@ -190,6 +190,42 @@ reachable_pg_config() {
   echo "$config"
 }
 
+# Copies the installation of a pg_config below another root, without replacing newer files.
+copy_installation() {
+  local config=$1 root=$2 path paths=() bindir
+  bindir=$("$config" --bindir)
+  # The directory of the programs may be /usr/bin.
+  for path in "$bindir"/{pg*,postgres,psql,{init,create,drop,cluster,reindex,vacuum}db,{create,drop}user,orochi_ctl} \
+    "$("$config" --pkglibdir)" "$("$config" --sharedir)" "$("$config" --includedir-server)"; do
+    [ ! -e "$path" ] || paths+=("$path")
+  done
+  # The programs of a build with its own libpq may look for it next to themselves.
+  for path in "$bindir"/../lib/libpq.so*; do
+    [ ! -e "$path" ] || paths+=("$(realpath -s "$path")")
+  done
+  # 23: a link leads nowhere, such as that of a removed dictionary.
+  rsync --archive --update --relative --copy-unsafe-links --exclude bitcode --exclude man "${paths[@]}" "$root" || [ $? = 23 ]
+}
+
+debian_archives() {
+  ! has_apt || apt-get indextargets --no-release-info --format '$(REPO_URI)' 'Created-By: Packages' | sed -n '\#/debian/\?$#p' | sort -u
+}
+
+# Downloads a source package of a Debian suite into the current directory. The machine's own package lists are left alone.
+download_debian_source() {
+  local suite=$1 package=$2 work=$postgres_cache/apt-$1 uri
+  uri=$(debian_archives | sed -n 1p)
+  [ -n "$uri" ] || die "no Debian archive among apt's sources, from which to fetch $package"
+  mkdir -p "$work/lists/partial" "$work/cache/archives/partial"
+  echo "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $uri $suite main" > "$work/sources.list"
+  local options=(-q
+    -o "Dir::Etc::SourceList=$work/sources.list" -o "Dir::Etc::SourceParts=/dev/null"
+    -o "Dir::State::Lists=$work/lists" -o "Dir::Cache=$work/cache" -o "APT::Sandbox::User=root")
+  say "fetching the source of $package from Debian $suite"
+  apt-get "${options[@]}" update
+  apt-get "${options[@]}" source --download-only "$package"
+}
+
 # An empty directory that the server's user owns.
 server_dir() {
   rm -rf "$1"

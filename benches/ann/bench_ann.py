@@ -220,6 +220,8 @@ def main() -> None:
     options = arguments()
     if not engine.installation("vector").has_library("vector"):
         sys.exit("pgvector is not installed for the server that PG_CONFIG names")
+    if engine.installation("vector").major != engine.installation("orochi").major:
+        sys.exit("PGVECTOR_PG_CONFIG must name a server of the same major version as PG_CONFIG")
     rows, dimensions, buffers = DATASETS[options.dataset]
     rows = options.rows or settings.size(rows // 10, rows)
     dataset = data.generated(rows, dimensions) if dimensions else data.real(rows)
