@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from benches.cluster import order_entry_workload as workload
 from benches.cluster.cluster_speed import Sides
+from benches.common import figures
 from harness import process, scratch, settings
 from harness.server import Server
 
@@ -49,6 +50,11 @@ def load(sides: Sides) -> list[list[int]]:
     return warehouses
 
 
+def repetitions(work: str, transactions: int) -> int:
+    """Per client and turn. Each run includes the logins and the first plans of its sessions, so short transactions need more."""
+    return transactions * (10 if work in SHORT else 2 if work == "procedures" else 1)
+
+
 def pgbench(server: Server, warehouses: list[int], work: str, transactions: int, seed: int) -> None:
     choice = " ".join(f"WHEN :client_id = {client} THEN {w}" for client, w in enumerate(warehouses))
     scripts = []
@@ -56,8 +62,7 @@ def pgbench(server: Server, warehouses: list[int], work: str, transactions: int,
         file = server.root / f"{transaction.name}-{warehouses[0]}.sql"
         file.write_text(f"\\set w CASE {choice} END\n{transaction.call() if work == 'procedures' else transaction.script()}\n")
         scripts += ["-f", f"{file}@{transaction.weight}"]
-    # Each run includes the logins and the first plans of its sessions, so short transactions need more repetitions.
-    count = transactions * (10 if work in SHORT else 2 if work == "procedures" else 1)
+    count = repetitions(work, transactions)
     server.run("pgbench", "-n", "-M", "simple" if work.endswith("unprepared") else "prepared", "-c", len(warehouses), "-t", count,
                f"--random-seed={seed}", *scripts, "-h", "127.0.0.1", "-p", server.port, "-U", "tenant" if work == "policy" else "postgres",
                "postgres", timeout=1800)
@@ -109,6 +114,9 @@ def main() -> None:
             layouts = [sides.plain] * 3, nodes, nodes[1:] + nodes[:1]
             turns = [[measure(entries, warehouses, work, arguments.transactions, turn) for entries in layouts] for turn in range(arguments.turns)]
             plain, owner, other = map(sum, zip(*turns, strict=True))
+            count = sum(map(len, warehouses)) * repetitions(work, arguments.transactions) * arguments.turns
+            figures.record(f"{work}, owner", owner / count, plain / count)
+            figures.record(f"{work}, another node", other / count, plain / count)
             limits = LIMITS[work]
             missed |= owner > plain * limits[0] or other > plain * limits[1]
             print(f"{work}: on the owner {owner / plain:.2f} (limit {limits[0]}), on another node {other / plain:.2f} (limit {limits[1]}); "
@@ -117,6 +125,7 @@ def main() -> None:
         for left, right in workload.CONSISTENCY:
             if sorted(nodes[0].query(left)) != sorted(nodes[0].query(right)):
                 sys.exit(f"inconsistent: {left} and {right}")
+    figures.save(arguments, missed)
     sys.exit(missed and settings.SIZE == "full")
 
 

@@ -18,6 +18,11 @@ def recorded(name: str, factor: float = 1) -> Extractor:
     return extract
 
 
+def recorded_ratio(name: str) -> Extractor:
+    """A value that was recorded relative to the peer's."""
+    return lambda result: (result["values"][name][0], 1)
+
+
 def query_times(result: Result, peer: str, side: str = "columnar", kind: str | None = None) -> list[tuple[float, float]]:
     """Each query's best time on both sides, in ms. A peer's timeout counts as its time. Orochi's is an error, because it would flatter the ratio."""
     pairs = []

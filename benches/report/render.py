@@ -52,8 +52,7 @@ def method(benchmark: Benchmark, result: Result, size: str) -> str:
         fields |= {"count": len(result["queries"]), "runs": max(fields["rounds"], 1), "tuning": tuning}
     arguments = " ".join(benchmark.arguments_at(size))
     command = f"make bench NAME={benchmark.name} SIZE={size}" + (f" ARGS={shlex.quote(arguments)}" if arguments else "")
-    missed = " This run missed at least one of the benchmark's thresholds." if result["missed"] else ""
-    return f"**{benchmark.title}.** {benchmark.method.format_map(fields)}{missed}\n\n    {command}"
+    return f"**{benchmark.title}.** {benchmark.method.format_map(fields)}\n\n    {command}"
 
 
 def page(conditions: Conditions, results: dict[str, Result]) -> str:

@@ -8,6 +8,7 @@ report on an unchanged copy. The mover and autovacuum have their defaults, and n
 """
 
 import argparse
+import statistics
 import sys
 import time
 from collections import defaultdict
@@ -17,6 +18,7 @@ from pathlib import Path
 
 from psycopg2.extensions import connection
 
+from benches.common import figures
 from benches.storage import cpu_time, scans
 from harness import scratch, settings
 from harness.server import Server
@@ -46,8 +48,8 @@ def update(server: Server, database: str, table: str, rate: int, seconds: int) -
 
 
 def report_during(server: Server, rate: int, seconds: int, readers: dict[str, connection], databases: list[str]) -> dict[tuple[str, str], float]:
-    """The CPU seconds of each reader's reports."""
-    spent: dict[tuple[str, str], float] = defaultdict(float)
+    """The mean CPU seconds of each reader's reports."""
+    spent: dict[tuple[str, str], list[float]] = defaultdict(list)
     reports = {"changed": GROUP_BY.format("changed"), "fresh": GROUP_BY.format("fresh"), "count": COUNT.format("changed"), "heap": COUNT.format("heap")}
     with ThreadPoolExecutor() as pool:
         writers = [pool.submit(update, server, database, "changed", rate, seconds) for database in databases]
@@ -56,12 +58,12 @@ def report_during(server: Server, rate: int, seconds: int, readers: dict[str, co
             for place, session in readers.items():
                 for name, sql in reports.items():
                     taken, (rows,) = cpu_time.measure(session, [sql])
-                    spent[place, name] += taken
+                    spent[place, name].append(taken)
                     if name == "count" and rows != [(str(ROWS),)]:
                         sys.exit(f"{place}: count(*) is {rows}")
         for writer in writers:
             writer.result()
-    return spent
+    return {key: statistics.mean(times) for key, times in spent.items()}
 
 
 def reports(server: Server, bars: scans.Bars, seconds: int) -> None:
@@ -78,6 +80,7 @@ def reports(server: Server, bars: scans.Bars, seconds: int) -> None:
         standby.destroy()
     for place, floor in zip(readers, (2, 6, 2.5), strict=True):
         bars.check_value(f"1,000 changes a second, GROUP BY {place}, relative to fresh", spent[place, "changed"] / spent[place, "fresh"], floor)
+        figures.record(f"GROUP BY {place}", spent[place, "changed"], spent[place, "fresh"])
     bars.check_value("  count(*) relative to a heap", spent["on the primary", "count"] / spent["on the primary", "heap"], 0.25)
 
     spent = report_during(server, 5000, seconds // 4, {"": create(server, "faster")}, ["faster"])
@@ -149,6 +152,7 @@ def main() -> None:
     for name in options.only.split(","):
         with scratch.server_and_directory("in_use", CONFIG) as (server, _):
             PARTS[name](server, bars, options.seconds)
+    figures.save(options, not bars.met, rows=ROWS)
     sys.exit(not bars.met and settings.SIZE == "full")
 
 

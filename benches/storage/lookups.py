@@ -18,7 +18,7 @@ from pathlib import Path
 
 from psycopg2.extensions import connection
 
-from benches.common import racers
+from benches.common import figures, racers
 from benches.datasets import tpch
 from benches.datasets.applications import data as applications
 from benches.datasets.everyday import data as generator
@@ -32,6 +32,8 @@ CONFIG = {"shared_buffers": "4GB", "orochi.shared_cache_mb": "16", "max_wal_size
           "max_parallel_workers_per_gather": "0", "jit": "off"}
 SIDES = ("heap", "columnar")
 ROUNDS, STATEMENTS = 5, settings.size(20, 200)
+#: At scale 1.
+NARROW_ROWS, WIDE_ROWS = 10_000_000, 1_000_000
 NARROW = ["timestamptz '2026-01-01 UTC' + i * interval '1 s'", "(abs(hashint4(i + 1) % 100000) / 100.0)::numeric(10, 2)",
           "(ARRAY['new', 'paid', 'sent'])[1 + abs(hashint4(i + 2) % 3)]"]
 #: Numbers, enumerations and random codes.
@@ -79,11 +81,13 @@ class Tables:
             require_same(title, expected, found)
             if number > 0:
                 totals = [totals[0] + heap, totals[1] + ours]
-        line = f"{title:46} heap {totals[0] / ROUNDS / STATEMENTS * 1e6:7.0f} us, ratio"
+        heap, ours = (total / ROUNDS / STATEMENTS for total in totals)
+        figures.record(title, ours, heap)
+        line = f"{title:46} heap {heap * 1e6:7.0f} us, ratio"
         if floor is None:
-            print(f"{line} {totals[1] / totals[0]:6.3f}", flush=True)
+            print(f"{line} {ours / heap:6.3f}", flush=True)
         else:
-            self.bars.check_value(line, totals[1] / totals[0], floor)
+            self.bars.check_value(line, ours / heap, floor)
 
     def favor_lookups(self, table: str) -> None:
         ok(self.sessions[1], f"SELECT orochi.columnar_set_options('{table}', compression => 'none')")
@@ -91,13 +95,13 @@ class Tables:
 
 
 def narrow(tables: Tables, scale: float) -> None:
-    rows = int(10_000_000 * scale)
+    rows = int(NARROW_ROWS * scale)
     tables.create(NARROW, rows)
     tables.compare("20 rows of 5 columns", "SELECT * FROM t WHERE owner = $1", rows // 20, 5)
 
 
 def wide(tables: Tables, scale: float) -> None:
-    rows = int(1_000_000 * scale)
+    rows = int(WIDE_ROWS * scale)
     tables.create(WIDE, rows)
     tables.run("ALTER TABLE t ADD PRIMARY KEY (id)", "CREATE INDEX ON public.items (basket)", "ANALYZE t, public.items")
     tables.compare("20 rows of 40 columns", "SELECT * FROM t WHERE owner = $1", rows // 20, 15)
@@ -114,7 +118,7 @@ def prose(tables: Tables, scale: float) -> None:
     sql, parts = "SELECT * FROM lineitem WHERE l_partkey = $1", int(200_000 * factor)
     tables.compare("30 rows of lineitem", sql, parts, 20)
     tables.favor_lookups("lineitem")
-    tables.compare("  with compression = none", sql, parts, 8)
+    tables.compare("  lineitem with compression = none", sql, parts, 8)
     tables.run("DROP TABLE lineitem")
 
 
@@ -134,7 +138,7 @@ def text(tables: Tables, scale: float) -> None:
     sql = "SELECT * FROM t WHERE owner = $1"
     tables.compare("20 rows with real text", sql, rows // 20, None)
     tables.favor_lookups("t")
-    tables.compare("  with compression = none", sql, rows // 20, None)
+    tables.compare("  text with compression = none", sql, rows // 20, None)
 
 
 def joins(server: Server, directory: Path, bars: scans.Bars, scale: float) -> None:
@@ -162,7 +166,7 @@ def main() -> None:
     options = parser.parse_args()
     bars = scans.Bars()
     with scratch.server_and_directory("lookups", CONFIG) as (server, directory):
-        server.query(f"CREATE TABLE items AS SELECT i / 100 AS basket, 1 + abs(hashint4(i) % {int(1_000_000 * options.scale)}) AS item"
+        server.query(f"CREATE TABLE items AS SELECT i / 100 AS basket, 1 + abs(hashint4(i) % {int(WIDE_ROWS * options.scale)}) AS item"
                      " FROM generate_series(0, 99999) i")
         tables = Tables(server, bars)
         for name in options.only.split(","):
@@ -170,6 +174,7 @@ def main() -> None:
                 joins(server, directory, bars, options.scale)
             else:
                 PARTS[name](tables, options.scale)
+    figures.save(options, not bars.met, narrow_rows=int(NARROW_ROWS * options.scale), wide_rows=int(WIDE_ROWS * options.scale))
     sys.exit(not bars.met and settings.SIZE == "full")
 
 

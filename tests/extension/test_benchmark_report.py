@@ -76,6 +76,8 @@ def test_query_figures():
 def test_rows():
     figure = Figure("Load", "rows/s", "Heap", extract.recorded("load", 10))
     assert render.row(figure, {"values": {"load": [1.232, 400]}}) == "| Load (rows/s) | 12.3 | Heap | 4,000 | 0.00308x | higher |"
+    relative = Figure("Scan", "relative time", "Heap", extract.recorded_ratio("scan"))
+    assert render.row(relative, {"values": {"scan": [0.25, None]}}) == "| Scan (relative time) | 0.250 | Heap | 1.00 | 0.250x | lower |"
     for value in (0, math.nan, math.inf):
         with pytest.raises(ValueError, match="not a measurement"):
             render.row(figure, {"values": {"load": [1, value]}})
@@ -100,6 +102,8 @@ def test_documents(results):
     rows, summary = (re.findall(r"^.*\| (?:lower|higher) \|$", documents[name], re.M) for name in (render.PAGE, render.README))
     assert len({tuple(row.split("|")[1:4:2]) for row in rows}) == len(rows) <= 40
     assert summary and set(summary) < set(rows)
+    for subject in ("columnstore indexes", ", routed clients", "unrouted clients", "two-phase commit"):
+        assert any(subject in row for row in summary), subject
     assert render.around_figures(documents[render.README]) == render.around_figures(readme)
     assert render.documents(CONDITIONS, results, documents[render.README]) == documents
     assert all(ElementTree.fromstring(documents[name]).tag.endswith("svg") for name in (render.QUERY_CHART, render.RECALL_CHART))
@@ -121,9 +125,12 @@ def test_only_failed_benchmarks_are_repeated(run, fault):
     assert (run.root / ".build/calls").read_text().split() == [*NAMES, "wide"]
 
 
-def test_missed_threshold_is_published(run):
+def test_missed_threshold_is_published(run, capsys):
+    """The page has the figures without a verdict. Only the command's output reports the miss."""
     (run.root / ".build/size.sh").write_text("exit 1")
-    assert re.findall(r"^\*\*(.*)\.\*\*.* missed", finish(run), re.M) == ["Size"]
+    page = finish(run)
+    assert "| Size of TPC-H (MB) |" in page and "threshold" not in page
+    assert [part.split()[0] for part in capsys.readouterr().out.split("==> ") if "missed a threshold" in part] == ["size"]
 
 
 @pytest.mark.parametrize("change, message", [("touch ../new.rs", "new.rs"), ("git commit -qm next --allow-empty", "commit has changed"),
