@@ -1,75 +1,119 @@
-"""Loads the flights into a heap and into a columnar table, and shows both side by side.
+"""A tour of Orochi that shows each statement: a heap with a columnstore index, a columnar table, and then the other features.
 
-The same statements run on both tables and their results are compared: the demo fails when they differ.
+Results are compared with those of the plain heap: the demo fails when they differ.
 """
 
 import argparse
 import os
+import sys
 from pathlib import Path
 
 import data
-from sides import HERE, METHOD, SCHEMAS, TABLES, Sides, connect, show, statements, title
+from sides import HERE, METHOD, TABLES, Sides, connect, copy_statement, echo, note, statements, title
 
-CHECKSUM = "SELECT count(*), sum(dep_delay), sum(arr_delay), sum(hashtext(f::text)::bigint) FROM flights f"
-
-
-def load(sides, directory):
-    rows = []
-    for side in SCHEMAS:
-        sides.use(side)
-        sides.create_tables()
-        seconds = [sides.copy(table, directory) for table in TABLES]
-        seconds.append(sides.run("ALTER TABLE flights ADD PRIMARY KEY (time_hour, flight, carrier)")[1])
-        rows.append(["heap" if side == "heap" else METHOD, *(f"{s:.2f}" for s in seconds)])
-    show(["seconds", "COPY flights", "COPY weather", "ADD PRIMARY KEY"], rows)
+CHECKSUM = "SELECT count(*), sum(dep_delay) AS dep_delay, sum(arr_delay) AS arr_delay, sum(hashtext(f::text)::bigint) AS hash FROM flights f"
+PRIMARY_KEY = "ALTER TABLE flights ADD PRIMARY KEY (time_hour, flight, carrier)"
+REPORT = """SELECT origin, count(*) AS flights, round(avg(dep_delay), 1) AS delay, sum(distance) AS miles
+FROM flights GROUP BY origin ORDER BY origin"""
+SIZES = """SELECT oid::regclass AS relation, pg_size_pretty(pg_table_size(oid)) AS size, pg_size_pretty(pg_indexes_size(oid)) AS indexes
+FROM pg_class WHERE relname = 'flights' ORDER BY relnamespace::regnamespace::text"""
 
 
-def sizes(sides):
-    rows = []
+def load_heaps(sides, directory):
+    sides.step("SET search_path = heap")
+    sides.step((HERE / "tables.sql").read_text())
     for table in TABLES:
-        heap, ours = sides.megabytes("pg_table_size", table)
-        indexes = sides.megabytes("pg_indexes_size", table)
-        rows.append([table, f"{heap:.2f}", f"{ours:.2f}", f"{heap / ours:.1f}", *(f"{v:.2f}" for v in indexes)])
-    show(["MB", "heap", METHOD, f"heap:{METHOD}", "indexes: heap", f"indexes: {METHOD}"], rows)
+        echo(copy_statement(table))
+        sides.copy(table, directory)
+    sides.step(PRIMARY_KEY)
+    sides.step("VACUUM ANALYZE flights, weather")
+
+
+def timed_report(sides):
+    """Shows the report; returns its rows, and its best time of three in milliseconds."""
+    sides.step(REPORT)
+    runs = [sides.run(REPORT) for _ in range(3)]
+    return runs[0][0], min(seconds for _, seconds in runs) * 1000
+
+
+def require_same(expected, found):
+    if expected != found:
+        sys.exit(f"the heap and its columnstore index disagree about\n{REPORT}\n{expected}\n{found}")
+
+
+def columnstore(sides):
+    note("a report on the plain heap")
+    expected, before = timed_report(sides)
+    print(f"  best of three: {before:.1f} ms")
+    note("one index, which does not block writes, and the same report")
+    sides.step("CREATE INDEX CONCURRENTLY flights_columns ON flights USING columnstore (origin, dep_delay, distance)")
+    found, after = timed_report(sides)
+    require_same(expected, found)
+    print(f"  best of three: {after:.1f} ms, {before / after:.1f} times as fast")
+    note("its plan, and the size of the index")
+    sides.step("EXPLAIN (COSTS OFF) " + REPORT)
+    sides.step("SELECT pg_size_pretty(pg_table_size('flights')) AS heap, pg_size_pretty(pg_relation_size('flights_columns')) AS columnstore")
+    note("a change counts at once, without a refresh")
+    sides.step("DELETE FROM flights WHERE month = 12 AND day = 31")
+    sides.step(REPORT)
+    found, _ = sides.run(REPORT)
+    note("the heap has all data, so dropping the index undoes everything")
+    sides.step("DROP INDEX flights_columns")
+    require_same(sides.run(REPORT)[0], found)
+
+
+def load_columnar(sides):
+    sides.step("SET search_path = public")
+    for table in TABLES:
+        sides.step(f"CREATE TABLE {table} USING {METHOD} AS TABLE heap.{table}")
+    if METHOD == "columnar":
+        sides.step("CALL orochi.columnar_compact('flights')")
+        note("a packed index is compressed too")
+        sides.step("SELECT orochi.columnar_set_index_format('flights', 'packed')")
+    sides.step(PRIMARY_KEY)
+    sides.step("VACUUM ANALYZE flights, weather, heap.flights")
+    sides.step(SIZES)
 
 
 def queries(sides):
-    rows = []
     for name, sql in statements(HERE / "queries.sql"):
+        note(name)
         heap, ours = sides.best_of(3, sql)
-        rows.append([name, f"{heap:.1f}", f"{ours:.1f}", f"{heap / ours:.1f}"])
-    show(["best of three, ms", "heap", METHOD, f"heap:{METHOD}"], rows)
+        sides.step(sql)
+        print(f"  best of three: heap {heap:.1f} ms, {METHOD} {ours:.1f} ms, {heap / ours:.1f} times as fast")
 
 
 def explain(sides):
     sides.use("columnar")
     query = next(sql for name, sql in statements(HERE / "queries.sql") if name.startswith("range"))
-    print("  " + query.strip().replace("\n", "\n  "))
-    for (line,) in sides.run("EXPLAIN (ANALYZE, COSTS OFF, SUMMARY OFF) " + query)[0]:
-        print("    " + line)
+    sides.step("EXPLAIN (ANALYZE, COSTS OFF, SUMMARY OFF) " + query)
 
 
 def changes(sides):
-    rows = []
     for name, sql in statements(HERE / "changes.sql"):
+        note(name)
+        echo(sql)
         count, heap, ours = sides.on_both(sql)
-        rows.append([name, count, f"{heap * 1000:.0f}", f"{ours * 1000:.0f}"])
-    show(["statement", "rows", "heap, ms", f"{METHOD}, ms"], rows)
+        print(f"  {count} rows: heap {heap * 1000:.0f} ms, {METHOD} {ours * 1000:.0f} ms")
+    note("a checksum of all rows")
     (checksum,), _, _ = sides.on_both(CHECKSUM)
-    print(f"  afterwards both tables hold the same {checksum[0]} rows")
+    sides.step(CHECKSUM)
+    print(f"  both tables hold the same {checksum[0]} rows")
 
 
 def parts(sides):
     sides.use("columnar")
+    note("from here on, new tables and chunks use this access method")
+    sides.step(f"SET default_table_access_method = {METHOD}")
     for name, sql in statements(HERE / "parts.sql"):
-        print(f"\n  {name}")
-        sides.table(sql)
+        note(name)
+        sides.step(sql)
 
 
 def mirror(sides, source):
     """Mirrors the database of the connection `source`, which is on the same server and has no extension."""
     def run(side, sql):
-        print(f"  {side}=# {sql};")
+        echo(sql, side)
         (source.cursor().execute if side == "source" else sides.run)(sql)
 
     run("source", "CREATE TABLE bookings (id serial PRIMARY KEY, origin text, fare numeric)")
@@ -81,9 +125,8 @@ def mirror(sides, source):
     sides.connection.notices.clear()
     run("demo", "CALL orochi.verify_mirror('bookings')")
     print("  " + sides.connection.notices[0])
-    sides.table("SELECT cabin, count(*) AS bookings, round(avg(fare)) AS fare FROM bookings GROUP BY cabin ORDER BY cabin")
-    print()
-    sides.table("SELECT name, status, rows_copied, changes, lag FROM orochi.mirrors")
+    sides.step("SELECT cabin, count(*) AS bookings, round(avg(fare)) AS fare FROM bookings GROUP BY cabin ORDER BY cabin")
+    sides.step("SELECT name, status, rows_copied, changes, lag FROM orochi.mirrors")
 
 
 def main():
@@ -94,25 +137,26 @@ def main():
     title("Data")
     print("  " + data.prepare(arguments.data, os.environ.get("OROCHI_DEMO_DATA") == "generated"))
     sides = Sides(arguments.socket, "demo")
-    title("Loading")
-    load(sides, arguments.data)
-    title("Sizes after compaction")
-    sides.compact()
-    sizes(sides)
-    title("Queries (the results are compared)")
+    title("An ordinary PostgreSQL table")
+    load_heaps(sides, arguments.data)
+    title("Faster analytics with one CREATE INDEX")
+    columnstore(sides)
+    title("A columnar table: the same rows, compressed")
+    load_columnar(sides)
+    title("Queries on the heap and on the columnar table (the results are compared)")
     queries(sides)
     title("How one of them ran")
     explain(sides)
-    title("Changes (the tables are compared)")
+    title("Changes to both tables (the tables are compared)")
     changes(sides)
-    title("One example of each other part (demo/parts.sql)")
+    title("Time series, sharding, vector search and pipelines")
     parts(sides)
     title("A live columnar mirror of another database")
     sides.run("DROP DATABASE IF EXISTS demo_source WITH (FORCE)")
     sides.run("CREATE DATABASE demo_source")
     mirror(sides, connect(arguments.socket, "demo_source"))
-    title("SELECT * FROM orochi.health()")
-    sides.table("SELECT * FROM orochi.health()")
+    title("Health checks")
+    sides.step("SELECT * FROM orochi.health()")
     print("\nmake psql connects (columnar tables in schema public, heaps in schema heap); make stop ends the server.")
 
 

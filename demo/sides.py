@@ -14,6 +14,8 @@ SCHEMAS = {"heap": "heap", "columnar": "public"}
 TABLES = ("flights", "weather")
 # The access method that is compared with heap.
 METHOD = os.environ.get("OROCHI_DEMO_AM", "columnar")
+# The OID of the type void.
+VOID = 2278
 
 
 def statements(path):
@@ -25,6 +27,16 @@ def statements(path):
 
 def title(text):
     print(f"\n\033[1m==> {text}\033[0m", flush=True)
+
+
+def echo(sql, prompt="demo"):
+    """Prints a statement, or several, as psql's input."""
+    text = sql.strip().removesuffix(";").replace("\n", "\n" + " " * (len(prompt) + 5))
+    print(f"  {prompt}=# {text};", flush=True)
+
+
+def note(text):
+    print(f"\n  -- {text}")
 
 
 def show(header, rows):
@@ -57,11 +69,13 @@ class Sides:
             rows = cursor.fetchall() if cursor.description else cursor.rowcount
             return rows, time.perf_counter() - start
 
-    def table(self, sql):
-        """Shows what a query returns, with its own column names."""
+    def step(self, sql):
+        """Shows statements, runs them, and shows the rows of the last one, unless it returns nothing."""
+        echo(sql)
         with self.connection.cursor() as cursor:
             cursor.execute(sql)
-            show([c.name for c in cursor.description], cursor.fetchall())
+            if cursor.description and cursor.description[0].type_code != VOID:
+                show([c.name for c in cursor.description], cursor.fetchall())
 
     def use(self, side):
         """Makes the statements that follow mean the tables of one side."""
@@ -75,7 +89,7 @@ class Sides:
         """Loads a CSV file; returns the seconds it took."""
         with self.connection.cursor() as cursor, open(directory / f"{table}.csv") as file:
             start = time.perf_counter()
-            cursor.copy_expert(f"COPY {table} FROM STDIN (FORMAT csv, HEADER, NULL '{data.NULL}')", file)
+            cursor.copy_expert(copy_statement(table), file)
             return time.perf_counter() - start
 
     def on_both(self, sql):
@@ -104,6 +118,10 @@ class Sides:
     def megabytes(self, function, table):
         """What a size function says about a table on each side."""
         return tuple(self.run(f"SELECT {function}('{s}.{table}')")[0][0][0] / 1024**2 for s in SCHEMAS.values())
+
+
+def copy_statement(table):
+    return f"COPY {table} FROM STDIN (FORMAT csv, HEADER, NULL '{data.NULL}')"
 
 
 def connect(socket, database):

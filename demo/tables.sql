@@ -1,4 +1,3 @@
--- Run twice, with another search_path and access method each time.
 CREATE TABLE flights (
     year int, month int, day int,
     dep_time int, sched_dep_time int, dep_delay int,

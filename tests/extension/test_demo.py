@@ -43,19 +43,25 @@ def analyst(server, database):
 
 @pytest.mark.slow
 def test_as_ordinary_role(analyst, tmp_path, monkeypatch, capsys):
-    """Loading, compaction, sizes, queries, plans and changes need no rights beyond those on one's own tables."""
+    """Loading, the columnstore index, compaction, sizes, queries, plans and changes need no rights beyond those on one's own tables."""
     monkeypatch.setattr(data, "FLIGHTS", FLIGHTS)
     data.prepare(tmp_path, generated=True)
     both = OwnSides(analyst)
-    demo.load(both, tmp_path)
-    both.compact()
-    demo.sizes(both)
+    demo.load_heaps(both, tmp_path)
+    demo.columnstore(both)
+    shown = capsys.readouterr().out
+    before, after = shown.split("demo=# CREATE INDEX CONCURRENTLY flights_columns")
+    assert before.count("demo=# SELECT origin, count(*)") == 1 and after.count("demo=# SELECT origin, count(*)") == 2
+    assert "Custom Scan (ColumnstoreScan) on flights" in after
+    demo.load_columnar(both)
+    assert both.run("SELECT pg_indexes_size('public.flights') < pg_table_size('public.flights')")[0] == [(True,)]
     demo.queries(both)
     demo.explain(both)
     demo.changes(both)
-    both.table("SELECT * FROM orochi.health()")
+    both.step("SELECT * FROM orochi.health()")
     shown = capsys.readouterr().out
     assert f"both tables hold the same {_rows(both)} rows" in shown
+    assert not _not_shown(shown, "queries.sql") + _not_shown(shown, "changes.sql")
     assert not [notice for notice in analyst.notices if "WARNING" in notice]
 
 
@@ -67,16 +73,17 @@ def test_parts(server, database, tmp_path, monkeypatch, capsys):
     connection = psycopg2.connect(server.dsn(database))
     connection.autocommit = True
     both = OwnSides(connection)
-    both.use("columnar")
-    both.create_tables()
-    for table in sides.TABLES:
-        both.copy(table, tmp_path)
+    demo.load_heaps(both, tmp_path)
+    demo.load_columnar(both)
+    demo.changes(both)
     demo.parts(both)
     shown = capsys.readouterr().out
+    assert not _not_shown(shown, "parts.sql")
+    assert shown.split("chunks  flights_before_march\n")[1].split()[0] == "12"
     assert all(word in shown for word in ("flights_before_march", "miles", "difference", "p90_miles", "upsert", "tier"))
     carriers = both.run("SELECT count(DISTINCT carrier) FROM flights")[0][0][0]
     worst, minutes = both.run("SELECT carrier, round(avg(dep_delay), 1) FROM flights GROUP BY 1 ORDER BY 2 DESC, 1")[0][0]
-    first = shown.split("rows_loaded\n")[1].splitlines()[0].split()
+    first = shown.split("  rows_loaded\n")[1].splitlines()[0].split()
     assert (first[0], first[1], first[-1]) == (worst, str(minutes), str(carriers))
     assert both.run("SELECT count(*) FROM delays")[0] == [(carriers,)]
     both.run("SELECT orochi.drop_pipeline(pipeline_id) FROM orochi.pipelines")
@@ -91,6 +98,11 @@ def test_mirror(make_server, capsys):
     demo.mirror(OwnSides(server.connect()), server.connect("source"))
     shown = capsys.readouterr().out
     assert all(text in shown for text in ("rows: 50000", "3625", "streaming")), shown
+
+
+def _not_shown(shown, file):
+    """The examples of a file whose SQL is missing from the output."""
+    return [name for name, sql in sides.statements(sides.HERE / file) if " ".join(sql.split()) not in " ".join(shown.split())]
 
 
 def _rows(both):
