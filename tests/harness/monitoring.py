@@ -3,9 +3,12 @@
 import contextlib
 import html
 import http.client
+import itertools
 import json
 import re
 import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
@@ -113,6 +116,26 @@ def populate(server, rows=6000):
         ok(session, "CREATE TABLE clicks (id int)")
         pipelines.write(server.root / "clicks.json", pipelines.json_lines(*({"id": number} for number in range(1200))))
         pipelines.wait_for_messages(session, pipelines.start(session, "file", "clicks", name="clickstream", path=str(server.root / "*.json")), 1200)
+
+
+@contextlib.contextmanager
+def tenant_load(servers, hot):
+    """Clients of all nodes, for which every second transaction is that of `hot[0]`. The others are of 2,000 further tenants."""
+    done = threading.Event()
+
+    def client(server):
+        with contextlib.closing(server.connect()) as session:
+            for number in itertools.takewhile(lambda _: not done.is_set(), itertools.count()):
+                shop = hot[0] if number % 2 else f"shop {number // 2 % 2000}"
+                ok(session, "INSERT INTO sales VALUES (%s, %s); SELECT FROM sales WHERE shop = %s AND id = %s", (shop, number) * 2)
+    with ThreadPoolExecutor(len(servers)) as pool:
+        clients = [pool.submit(client, server) for server in servers]
+        try:
+            yield
+        finally:
+            done.set()
+        for running in clients:
+            running.result()
 
 
 def add_standby(primary, copies):

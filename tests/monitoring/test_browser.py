@@ -1,67 +1,27 @@
 """The status page in headless Chromium, healthy, degraded and with a hot tenant. Run by `make status-page`."""
 
-import base64
-import contextlib
-import itertools
-import json
 import os
 import shutil
+import struct
 import subprocess
-import threading
-from concurrent.futures import ThreadPoolExecutor
+import sys
 
 import pytest
 
 from harness import monitoring, process
-from harness.monitoring import MARKUP, ROOT, SECTIONS
+from harness.browser import PROGRAM, Browser, headless_chromium
+from harness.monitoring import MARKUP, ROOT, SECTIONS, tenant_load
 from harness.objects import ObjectServer
-from harness.session import ok
 
 SCREENSHOTS = ROOT / ".build/screenshots"
 
 
-class Browser:
-    """One tab, driven by the DevTools protocol over pipes."""
-
-    def __init__(self, chromium):
-        self.chromium, self.session, self.events, self.buffer = chromium, {}, [], b""
-        target = self.call("Target.createTarget", url="about:blank")
-        self.session = self.call("Target.attachToTarget", flatten=True, **target)
-        for domain in ("Page", "Log", "Network"):
-            self.call(f"{domain}.enable")
-
-    def call(self, method, **parameters):
-        self.chromium.stdin.write(json.dumps({"id": 1, "method": method, "params": parameters, **self.session}).encode() + b"\0")
-        while True:
-            while b"\0" not in self.buffer:
-                received = self.chromium.stdout.read(1 << 20)
-                assert received, "Chromium exited"
-                self.buffer += received
-            text, self.buffer = self.buffer.split(b"\0", 1)
-            message = json.loads(text)
-            if "id" in message:
-                assert "result" in message, message
-                return message["result"]
-            self.events.append(message)
-
-    def evaluate(self, expression):
-        return self.call("Runtime.evaluate", expression=expression, returnByValue=True)["result"].get("value")
-
-    def text(self, element):
-        return self.evaluate(f"document.getElementById('{element}').innerText")
-
-    def seen(self, method):
-        return [event["params"] for event in self.events if event["method"] == method]
-
+class CheckingBrowser(Browser):
     def open(self, url, screenshot, width=1180, scheme="light"):
         """Loads the page, and checks what must hold in every state."""
-        self.call("Emulation.setDeviceMetricsOverride", width=width, height=600, deviceScaleFactor=1, mobile=False)
-        self.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
-        self.events.clear()
-        self.call("Page.navigate", url=url)
-        process.wait_until(lambda: self.evaluate("!!document.querySelector('footer')") and self.seen("Page.loadEventFired"), 60, "the page loads")
+        self.load(url, width, scheme)
         SCREENSHOTS.mkdir(parents=True, exist_ok=True)
-        (SCREENSHOTS / f"{screenshot}.png").write_bytes(base64.b64decode(self.call("Page.captureScreenshot", captureBeyondViewport=True)["data"]))
+        (SCREENSHOTS / f"{screenshot}.png").write_bytes(self.screenshot())
         assert {event["request"]["url"] for event in self.seen("Network.requestWillBeSent")} == {url, url + "style.css"}
         assert self.seen("Log.entryAdded") == []
         assert self.evaluate("[...document.querySelectorAll('section')].map(section => section.id)") == SECTIONS
@@ -72,20 +32,11 @@ class Browser:
 
 
 @pytest.fixture(name="browser")
-def headless_chromium(tmp_path):
-    if not shutil.which("chromium-headless-shell"):
-        pytest.skip("needs chromium-headless-shell, which scripts/setup installs only on Debian")
-    options = ["--remote-debugging-pipe", f"--user-data-dir={tmp_path}", "--disable-gpu", "--hide-scrollbars", "--disable-background-networking",
-               "--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"]
-    if os.geteuid() == 0:
-        # Chromium's sandbox does not support root.
-        options.append("--no-sandbox")
-    command = ["sh", "-c", 'exec "$@" 3<&0 4>&1 >&2', "sh", "chromium-headless-shell", *options]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as chromium:
-        try:
-            yield Browser(chromium)
-        finally:
-            chromium.terminate()
+def checking_browser(tmp_path):
+    if not shutil.which(PROGRAM):
+        pytest.skip(f"needs {PROGRAM}, which scripts/setup installs only on Debian")
+    with headless_chromium(tmp_path) as chromium:
+        yield CheckingBrowser(chromium)
 
 
 @pytest.mark.slow
@@ -116,26 +67,6 @@ def test_status_page(request, installation, copies, browser):
         assert browser.evaluate("document.body.appendChild(document.createElement('script')).text = 'window.ran = 1'; typeof ran") == "undefined"
 
 
-@contextlib.contextmanager
-def tenant_load(servers, hot):
-    """Clients of all nodes, for which every second transaction is that of `hot[0]`. The others are of 2,000 further tenants."""
-    done = threading.Event()
-
-    def client(server):
-        with contextlib.closing(server.connect()) as session:
-            for number in itertools.takewhile(lambda _: not done.is_set(), itertools.count()):
-                shop = hot[0] if number % 2 else f"shop {number // 2 % 2000}"
-                ok(session, "INSERT INTO sales VALUES (%s, %s); SELECT FROM sales WHERE shop = %s AND id = %s", (shop, number) * 2)
-    with ThreadPoolExecutor(len(servers)) as pool:
-        clients = [pool.submit(client, server) for server in servers]
-        try:
-            yield
-        finally:
-            done.set()
-        for running in clients:
-            running.result()
-
-
 @pytest.mark.slow
 @pytest.mark.deadline
 def test_the_page_names_a_hot_tenant_within_a_minute(installation, browser):
@@ -158,3 +89,14 @@ def test_the_page_names_a_hot_tenant_within_a_minute(installation, browser):
             process.wait_until(is_named, 60, "the page names the next one", 2)
         assert "INSERT INTO sales VALUES ($1, $2)" in browser.text("statements") and "public.sales" in browser.text("shard_load")
         assert servers[0].query("SELECT query FROM orochi.stat_statements WHERE query ~ 'orochi_internal|orochi_part'") == []
+
+
+@pytest.mark.slow
+@pytest.mark.deadline
+@pytest.mark.skipif(not shutil.which(PROGRAM), reason=f"needs {PROGRAM}")
+def test_screenshot_for_the_readme(installation, tmp_path):
+    picture = tmp_path / "page.png"
+    environment = {**os.environ, "PG_CONFIG": str(installation.pg_config), "PYTHONPATH": str(ROOT / "tests")}
+    subprocess.run([sys.executable, ROOT / "scripts/screenshot.py", picture], env=environment, check=True)
+    signature, width, height = struct.unpack(">4s12xII", picture.read_bytes()[:24])
+    assert (signature, width) == (b"\x89PNG", 1180) and height > 1000
