@@ -5,7 +5,7 @@
 
 The workload is in the manner of CH-benCHmark, but is not that benchmark. pgbench runs the transactions without think time while one session
 runs the queries in a loop. All tables of a side have the same access method. The sides take turns on one server, with fsync, autovacuum and
-the mover on. One query checks in each snapshot that the tables agree. Exits with 1 if they do not, or if a transaction fails.
+compaction on. One query checks in each snapshot that the tables agree. Exits with 1 if they do not, or if a transaction fails.
 
 The side "indexed" has heaps with a columnstore index on all columns of each table that the transactions only append to or change near its end.
 `--index-all` also indexes the tables with scattered updates. `--random-updates` replaces the transactions by updates of random order lines.
