@@ -311,6 +311,12 @@ pub(super) fn is_seqscan(path: Ref<Path>) -> bool {
     path.pathtype == NodeTag::T_SeqScan
 }
 
+/// What a scan costs a new process beyond `parallel_setup_cost`. It loads the code of the operators, reads the table's metadata, and maps
+/// each buffer and later unmaps it, which takes about as long as starting it. Partitions are exempt, since each would be charged in full.
+fn worker_cost(root: Planner, rel: PlannerRel) -> f64 {
+    if root.append_ancestors(rel).next().is_some() { 0.0 } else { costs::parallel_setup_cost() }
+}
+
 /// The path of a columnar scan: that of a sequential scan, less the columns and vectors that are not read.
 fn path(root: Planner, rel: PlannerRel, workers: i32, estimate: &Estimate) -> Ref<Path> {
     let model = scan_paths::sequential(root, rel, workers);
@@ -323,6 +329,7 @@ fn path(root: Planner, rel: PlannerRel, workers: i32, estimate: &Estimate) -> Re
     let (rows, clauses) = (estimate.rows(rel.tuples), nodes!(rel.baserestrictinfo).actual_clauses());
     let (scanned, work) = (rows * rel.tuples * share, 1.0 + clauses.len() as f64);
     let strings = scanned * string_cost(clauses);
+    let read = read + if workers > 0 { worker_cost(root, rel) } else { 0.0 };
     let path = PATH_TYPE.create(rel, &[], ScanPayload::Columnar);
     path.imitate(model);
     if root.entry(rel).covered_tables().is_empty() {
