@@ -39,7 +39,9 @@ impl Coalescer {
             Some(batch) if is_sparse(&batch) && remaining > 0 => batch,
             other => return Ok(other),
         };
-        let mut columns: Vec<Stored> = kinds.iter().map(|kind| Stored::new(kind.unwrap_or(Kind::Truth))).collect();
+        let mut columns: Vec<Stored> =
+            kinds.iter().map(|kind| Stored::for_batch(kind.unwrap_or(Kind::Truth))).collect();
+        let reserved: usize = columns.iter().map(Stored::memory).sum();
         let mut len = 0;
         loop {
             len += batch.rows.count();
@@ -49,7 +51,7 @@ impl Coalescer {
             }
             if remaining == 0
                 || len + SPARSE_ROWS > MAX_ROWS
-                || columns.iter().map(Stored::memory).sum::<usize>() > MAX_BYTES
+                || columns.iter().map(Stored::memory).sum::<usize>() > reserved + MAX_BYTES
             {
                 break;
             }

@@ -3,6 +3,8 @@
 //! A kernel is a plain loop over slices. [`kernel!`] compiles it once per [`Level`] and dispatches on the CPU's
 //! features, capped by `orochi.simd_level`. All levels give identical results.
 
+pub mod masked;
+
 use std::sync::atomic::{AtomicU8, Ordering};
 
 /// Sets of instructions, from the least.

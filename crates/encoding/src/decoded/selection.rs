@@ -97,21 +97,30 @@ impl Selection {
     }
 
     /// The rows that are in both.
-    #[inline]
+    #[inline(always)]
     pub fn and(&self, other: &Self) -> Self {
-        Selection { words: std::array::from_fn(|index| self.words[index] & other.words[index]) }
+        self.combine(other, |word, other| word & other)
     }
 
     /// The rows that are in this one only.
-    #[inline]
+    #[inline(always)]
     pub fn and_not(&self, other: &Self) -> Self {
-        Selection { words: std::array::from_fn(|index| self.words[index] & !other.words[index]) }
+        self.combine(other, |word, other| word & !other)
     }
 
     /// The rows that are in either.
-    #[inline]
+    #[inline(always)]
     pub fn or(&self, other: &Self) -> Self {
-        Selection { words: std::array::from_fn(|index| self.words[index] | other.words[index]) }
+        self.combine(other, |word, other| word | other)
+    }
+
+    #[inline(always)]
+    fn combine(&self, other: &Self, operator: impl Fn(u64, u64) -> u64) -> Self {
+        let mut words = self.words;
+        for (word, other) in words.iter_mut().zip(&other.words) {
+            *word = operator(*word, *other);
+        }
+        Self { words }
     }
 
     /// Whether there are no rows.

@@ -8,7 +8,7 @@ use super::wire::{Reader, put};
 use crate::batch::{Column, Decimals, MAX_ROWS, Operand, Values};
 use crate::wide::{ScaledNumerics, StoredNumerics};
 use orochi_encoding::{Decimal, Selection};
-use orochi_simd::kernel;
+use orochi_simd::{kernel, masked};
 use std::cmp::Ordering;
 use std::collections::HashMap;
 use std::ops::Range;
@@ -202,7 +202,7 @@ impl Sums {
         if self.sums.len() <= FEW {
             return self.add_few(values, scale, rows, groups, server);
         }
-        for row in self.sums.add_rows(|row| values.get(row), scale, rows, groups).iter() {
+        for row in self.sums.add_rows(values, scale, rows, groups).iter() {
             self.put(groups[row], values.get(row).into(), scale, scale, 1, server)?;
         }
         Ok(())
@@ -408,28 +408,6 @@ fn empty(sums: impl Iterator<Item = Sum>) -> Selection {
     empty
 }
 
-kernel! {
-    /// The sum of the selected values. The wrapped sum and the sum of the upper halves determine it exactly.
-    fn masked_sum(blocks: &[[i64; 64]], rows: &[u64; 16]) -> i128 {
-        let (mut wrapped, mut upper, mut count) = (0i64, 0i64, 0i64);
-        // AVX2 has no arithmetic shift of 64 bits, so the upper halves are biased to be unsigned.
-        let mut add = |value: i64| (wrapped, upper) = (wrapped.wrapping_add(value), upper.wrapping_add(((value ^ i64::MIN) as u64 >> 32) as i64));
-        if rows.iter().fold(u64::MAX, |all, bits| all & bits) == u64::MAX {
-            blocks.as_flattened().iter().for_each(|value| add(*value));
-            count = blocks.len() as i64 * 64;
-        } else {
-            for (block, bits) in blocks.iter().zip(rows).filter(|(_, bits)| **bits != 0) {
-                for (bit, value) in block.iter().enumerate() {
-                    add(if bits & 1 << bit != 0 { *value } else { 0 });
-                }
-                count += 64;
-            }
-        }
-        let upper = upper - (count << 31);
-        (i128::from(upper) << 32) + i128::from(wrapped.wrapping_sub(upper << 32))
-    }
-}
-
 /// The sum of the selected values.
 fn total(values: Operand<'_>, rows: &Selection) -> i128 {
     let values = match values {
@@ -438,7 +416,7 @@ fn total(values: Operand<'_>, rows: &Selection) -> i128 {
     };
     let blocks = if rows.count() * 16 > values.len() { values.as_chunks().0 } else { &[] };
     let rest = rows.and_not(&Selection::first(blocks.len() * 64));
-    masked_sum(blocks, rows.words())
+    masked::sum(blocks, rows.words())
         + rest.iter().map(|row| i128::from(values.get(row).copied().unwrap_or(0))).sum::<i128>()
 }
 

@@ -11,7 +11,7 @@ use super::{OutOfMemory, grow};
 use crate::batch::{Column, Kind, MAX_ROWS, Operand, Values, content, double, double_order, float4};
 use crate::wide::StoredNumerics;
 use orochi_encoding::{Decimal, Selection, canonical_numeric};
-use orochi_simd::kernel;
+use orochi_simd::{kernel, masked};
 use std::cmp::Ordering;
 use std::ops::Range;
 
@@ -231,10 +231,10 @@ impl Extremes {
         if let (Order::Words, Operand::Each(words)) = (order, words) {
             let is_greatest = self.wanted.is_gt();
             if let Members::One(group) = members {
-                if let Some(words) = words.first_chunk().filter(|_| rows.count() > MAX_ROWS / 16) {
+                if words.len() == MAX_ROWS && rows.count() > MAX_ROWS / 16 {
                     // The complement reverses the order.
                     let flip = -i64::from(!is_greatest);
-                    return consider(self, group, masked_greatest(words, flip, rows) ^ flip);
+                    return consider(self, group, masked::greatest(words.as_chunks().0, flip, rows.words()) ^ flip);
                 }
                 let selected = rows.iter().map(|row| words[row]);
                 let best = if is_greatest { selected.reduce(i64::max) } else { selected.reduce(i64::min) };
@@ -372,19 +372,6 @@ impl Extremes {
 kernel! {
     fn greatest(words: &[i64]) -> i64 {
         words.iter().fold(i64::MIN, |best, word| best.max(*word))
-    }
-}
-
-kernel! {
-    /// The greatest of the selected words, each with the bits of `flip` inverted.
-    fn masked_greatest(words: &[i64; MAX_ROWS], flip: i64, rows: &Selection) -> i64 {
-        let mut best = i64::MIN;
-        for (block, bits) in words.as_chunks::<64>().0.iter().zip(rows.words()) {
-            for (bit, word) in block.iter().enumerate() {
-                best = best.max(if bits & 1 << bit != 0 { word ^ flip } else { i64::MIN });
-            }
-        }
-        best
     }
 }
 

@@ -429,7 +429,7 @@ impl Groups {
         let rows = &self.follow(rows, groups);
         let Some(last) = rows.before(MAX_ROWS) else { return Ok(()) };
         let rest = match &self.index {
-            Index::Direct(direct) => lookup::find_direct(direct, &self.scratch, rows, groups),
+            Index::Direct(direct) => lookup::find_direct(direct, &self.scratch, self.any_null, rows, groups),
             Index::Hashed(_) => *rows,
         };
         if !rest.is_empty() {
@@ -437,7 +437,7 @@ impl Groups {
             let mut rows = Rows::new(&mut self.words, &mut self.count, &self.scratch, &rest)?;
             match &mut self.index {
                 Index::Direct(direct) => rows.assign_direct(direct, groups),
-                Index::Hashed(hashed) => rows.assign_hashed(hashed, groups),
+                Index::Hashed(hashed) => lookup::assign_hashed(&mut rows, hashed, groups),
             }
         }
         self.next = groups[last] + 1;

@@ -69,6 +69,13 @@ impl Direct {
         self.groups.get(word.wrapping_sub(self.low) as usize).copied().unwrap_or(UNKNOWN)
     }
 
+    /// [`Self::get`] for words that are not NULL, without reloading the fields in a loop.
+    #[inline(always)]
+    pub fn lookup(&self) -> impl Fn(i64) -> u32 {
+        let (groups, low) = (self.groups.as_slice(), self.low);
+        move |word| groups.get(word.wrapping_sub(low) as usize).copied().unwrap_or(UNKNOWN)
+    }
+
     /// Notes the group of a word that is covered, or of NULL.
     pub fn put(&mut self, word: i64, null: bool, group: u32) {
         if null {

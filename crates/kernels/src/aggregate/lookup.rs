@@ -45,9 +45,20 @@ kernel! {
 }
 
 /// Assigns rows to existing groups, and returns the other rows.
-pub fn find_direct(direct: &Direct, batch: &[Words], rows: &Selection, groups: &mut [u32; MAX_ROWS]) -> Selection {
+pub fn find_direct(
+    direct: &Direct,
+    batch: &[Words],
+    any_null: bool,
+    rows: &Selection,
+    groups: &mut [u32; MAX_ROWS],
+) -> Selection {
     let [words, nulls] = batch else { return *rows };
-    rows.iter().for_each(|row| groups[row] = direct.get(words[row] as i64, nulls[row] != 0));
+    if any_null {
+        rows.iter().for_each(|row| groups[row] = direct.get(words[row] as i64, nulls[row] != 0));
+    } else {
+        let group_of = direct.lookup();
+        rows.iter().for_each(|row| groups[row] = group_of(words[row] as i64));
+    }
     unassigned(rows, groups)
 }
 
@@ -97,16 +108,6 @@ impl<'a> Rows<'a> {
         }
     }
 
-    pub fn assign_hashed(&mut self, table: &mut Hashed, groups: &mut [u32; MAX_ROWS]) {
-        // A constant width unrolls the loops over a key.
-        match self.batch.len() {
-            2 => self.assign_with_width(2, table, groups),
-            3 => self.assign_with_width(3, table, groups),
-            4 => self.assign_with_width(4, table, groups),
-            width => self.assign_with_width(width, table, groups),
-        }
-    }
-
     /// The first passes have no data-dependent branches, so their cache misses overlap.
     #[inline(always)]
     fn assign_with_width(&mut self, width: usize, table: &mut Hashed, groups: &mut [u32; MAX_ROWS]) {
@@ -134,6 +135,18 @@ impl<'a> Rows<'a> {
                 }
                 *self.count += 1;
             }
+        }
+    }
+}
+
+kernel! {
+    pub fn assign_hashed(rows: &mut Rows<'_>, table: &mut Hashed, groups: &mut [u32; MAX_ROWS]) {
+        // A constant width unrolls the loops over a key.
+        match rows.batch.len() {
+            2 => rows.assign_with_width(2, table, groups),
+            3 => rows.assign_with_width(3, table, groups),
+            4 => rows.assign_with_width(4, table, groups),
+            width => rows.assign_with_width(width, table, groups),
         }
     }
 }

@@ -3,6 +3,7 @@
 use super::members::prefetch_states;
 use super::wide_decimal::shifted;
 use super::{OutOfMemory, grow};
+use crate::batch::{MAX_ROWS, Operand};
 use orochi_encoding::Selection;
 use std::ops::Range;
 
@@ -102,18 +103,26 @@ impl SumStates {
     }
 
     /// Adds the value of each row to its group, and returns the rows that need [`Self::widened`].
-    pub fn add_rows(&mut self, value: impl Fn(usize) -> i64, scale: u8, rows: &Selection, groups: &[u32]) -> Selection {
+    pub fn add_rows(&mut self, values: Operand<'_>, scale: u8, rows: &Selection, groups: &[u32]) -> Selection {
         if self.narrow.is_empty() || rows.is_empty() || *self.scale.get_or_insert(scale) != scale {
             prefetch_states(&self.wide, rows, groups);
             return *rows;
         }
         let (sums, mut rest) = (self.narrow.as_mut_slice(), Selection::none());
         prefetch_states(sums, rows, groups);
-        rows.iter().for_each(|row| {
-            if !sums[groups[row] as usize].add(value(row), 1) {
+        let mut add = |row: usize, group: u32, value: i64| {
+            if !sums[group as usize].add(value, 1) {
                 rest.insert(row)
             }
-        });
+        };
+        // Arrays of a whole batch need no bounds checks.
+        if let Operand::Each(values) = values
+            && let (Some(values), Some(groups)) = (values.first_chunk::<MAX_ROWS>(), groups.first_chunk::<MAX_ROWS>())
+        {
+            rows.iter().for_each(|row| add(row, groups[row], values[row]));
+        } else {
+            rows.iter().for_each(|row| add(row, groups[row], values.get(row)));
+        }
         rest
     }
 

@@ -1,7 +1,12 @@
 //! Gathers the rows of a column by index.
 
 use super::{Bytes, Column, Decimals, Values};
+use bytemuck::Pod;
 use orochi_encoding::Selection;
+use orochi_simd::masked;
+
+/// Fewer rows are copied faster one by one.
+const MIN_COMPRESSED_ROWS: usize = 128;
 
 impl Column {
     /// The values of these rows, some perhaps several times, in their order.
@@ -30,10 +35,11 @@ impl Column {
 
 fn taken_bits(bits: &Selection, rows: &[u32]) -> Selection {
     if bits.is_empty() {
-        *bits
-    } else {
-        Selection::first(rows.len()).filter(|index| bits.contains(rows[index] as usize))
+        return *bits;
     }
+    let mut taken = Selection::first(rows.len());
+    taken.keep(rows, |row| bits.contains(*row as usize));
+    taken
 }
 
 /// Values by their places; nothing in particular where there is none.
@@ -45,7 +51,7 @@ pub fn taken<T: Copy + Default>(values: &[T], rows: &[u32]) -> Vec<T> {
 }
 
 /// Appends the selected values. A single value stands for all rows.
-pub fn append_selected<T: Copy + Default>(list: &mut Vec<T>, values: &[T], rows: &Selection) {
+pub fn append_selected<T: Pod + Default>(list: &mut Vec<T>, values: &[T], rows: &Selection) {
     let count = rows.count();
     match values {
         [value] => list.resize(list.len() + count, *value),
@@ -53,13 +59,23 @@ pub fn append_selected<T: Copy + Default>(list: &mut Vec<T>, values: &[T], rows:
         _ => {
             let first = list.len();
             list.resize(first + count, T::default());
-            let appended = &mut list[first..];
-            rows.iter().fold(0, |position, row| {
-                appended[position] = values.get(row).copied().unwrap_or_default();
-                position + 1
-            });
+            copy_selected(&mut list[first..], values, rows);
         }
     }
+}
+
+/// `out` has an element for each row.
+fn copy_selected<T: Pod + Default>(out: &mut [T], values: &[T], rows: &Selection) {
+    let mut rest = *rows;
+    if size_of::<T>() == size_of::<i64>() && out.len() >= MIN_COMPRESSED_ROWS {
+        let (blocks, _) = bytemuck::cast_slice(values).as_chunks();
+        masked::compress(bytemuck::cast_slice_mut(out), blocks, rows.words());
+        rest = rows.and_not(&Selection::first(blocks.len() * 64));
+    }
+    rest.iter().fold(out.len() - rest.count(), |position, row| {
+        out[position] = values.get(row).copied().unwrap_or_default();
+        position + 1
+    });
 }
 
 #[cfg(test)]

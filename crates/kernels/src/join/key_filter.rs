@@ -1,9 +1,9 @@
 //! A filter over the build-side keys that lets probe-side scans skip rows without a match.
 
 use crate::aggregate::{OutOfMemory, mix};
-use crate::batch::{Column, MAX_ROWS, Operand};
+use crate::batch::{Column, Operand};
 use orochi_encoding::Selection;
-use orochi_simd::kernel;
+use orochi_simd::{kernel, masked};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -104,14 +104,14 @@ impl KeyFilter {
         match words {
             Operand::Same(word) if self.may_have(word) => {}
             Operand::Same(_) => *rows = Selection::none(),
-            Operand::Each(words) => {
-                let (low, high) = self.bounds.unwrap_or((0, -1));
-                rows.keep(words, |word| (low <= *word) & (*word <= high));
-                *rows = match self.low {
-                    Some(low) => in_bitmap(&self.bits, low, words, rows),
-                    None => in_bloom_filter(&self.bits, words, rows),
-                };
-            }
+            Operand::Each(words) => match self.low {
+                Some(low) => *rows = in_bitmap(&self.bits, low, words, rows),
+                None => {
+                    let (low, high) = self.bounds.unwrap_or((0, -1));
+                    rows.keep(words, |word| (low <= *word) & (*word <= high));
+                    *rows = in_bloom_filter(&self.bits, words, rows);
+                }
+            },
         }
     }
 
@@ -134,19 +134,14 @@ fn bloom_bits(word: i64, blocks: usize) -> (usize, u64) {
     ((hash >> 18) as usize & (blocks - 1), 1 << (hash % 64) | 1 << (hash >> 6 & 63) | 1 << (hash >> 12 & 63))
 }
 
-kernel! {
-    fn in_bitmap(bitmap: &[u64], low: i64, words: &[i64], rows: &Selection) -> Selection {
-        let Some(last) = bitmap.len().checked_sub(1) else { return Selection::none() };
-        // The rows are within the key range. Clamping only replaces the bounds check.
-        let is_set = |word: &i64| {
-            let offset = word.wrapping_sub(low) as usize;
-            bitmap[(offset / 64).min(last)] >> (offset % 64) & 1 == 1
-        };
-        match <&[i64; MAX_ROWS]>::try_from(words) {
-            Ok(words) => rows.filter(|row| is_set(&words[row % MAX_ROWS])),
-            Err(_) => rows.filter(|row| words.get(row).is_some_and(is_set)),
-        }
-    }
+fn in_bitmap(bitmap: &[u64], low: i64, words: &[i64], rows: &Selection) -> Selection {
+    let (blocks, _) = words.as_chunks();
+    let in_blocks = Selection::first(blocks.len() * 64);
+    let mut mask = *rows.and(&in_blocks).words();
+    masked::keep_in_bitmap(bitmap, low, blocks, &mut mask);
+    let is_set = |word: &i64| masked::is_in_bitmap(bitmap, low, *word);
+    let rest = rows.and_not(&in_blocks).filter(|row| words.get(row).is_some_and(is_set));
+    Selection::from_words(mask).or(&rest)
 }
 
 kernel! {

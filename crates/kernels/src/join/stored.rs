@@ -6,7 +6,7 @@ pub use common::CommonColumn;
 
 use super::{Cells, NONE};
 use crate::aggregate::{Equality, Interner, OutOfMemory};
-use crate::batch::{Bytes, Column, Decimals, Kind, MAX_ROWS, Memory, Values, append_selected, taken};
+use crate::batch::{Bytes, Column, Contents, Decimals, Kind, MAX_ROWS, Memory, Values, append_selected, taken};
 use orochi_encoding::{AlignedBuf, Decimal, EncodingError, Physical, Selection};
 use orochi_simd::prefetch_element;
 use std::rc::Rc;
@@ -84,6 +84,7 @@ impl Numbers {
 #[derive(Debug)]
 struct Strings {
     physical: Physical,
+    /// Each value is padded to [`ALIGN`].
     bytes: Vec<u8>,
     /// The length of the longest value.
     widest: usize,
@@ -112,6 +113,8 @@ pub struct Stored {
 
 /// Alignment of the values, which is enough for any type.
 const ALIGN: usize = 8;
+/// A multiple of [`ALIGN`] that most strings fit into.
+const SHORT_BYTES: usize = 48;
 /// Values are prefetched from larger buffers.
 const CACHED_BYTES: usize = 1 << 20;
 /// Entries that a dictionary may have.
@@ -125,12 +128,11 @@ impl Strings {
 
     /// Copies a value; where it begins.
     fn append(&mut self, value: &[u8]) -> Result<u32, OutOfMemory> {
-        let start = self.bytes.len().next_multiple_of(ALIGN);
-        let place = u32::try_from(start).map_err(|_| OutOfMemory)?;
+        let place = u32::try_from(self.bytes.len()).map_err(|_| OutOfMemory)?;
         self.bytes.try_reserve(value.len() + ALIGN)?;
-        self.bytes.resize(start, 0);
         self.widest = self.widest.max(value.len());
         self.bytes.extend_from_slice(value);
+        self.bytes.resize(self.bytes.len().next_multiple_of(ALIGN), 0);
         Ok(place)
     }
 
@@ -182,8 +184,12 @@ impl Strings {
     }
 
     fn add(&mut self, bytes: &Bytes, column: &Column, rows: &Selection) -> Result<(), OutOfMemory> {
+        if bytes.codes.is_none() && !column.same && !self.is_coded() {
+            return self.add_plain(bytes.contents(), &column.nulls, rows);
+        }
         // What was said of each entry of the batch's dictionary, and whether it was a code.
         let mut known: Vec<Option<(u32, bool)>> = vec![None; bytes.codes.as_ref().map_or(0, |_| bytes.starts.len())];
+        let values = bytes.contents();
         for row in rows.iter() {
             if column.is_null(row) {
                 self.push_nothing()?;
@@ -193,7 +199,7 @@ impl Strings {
             match known.get(entry).copied().flatten() {
                 Some((value, coded)) if coded == self.is_coded() => self.repeat(value)?,
                 _ => {
-                    let value = self.push(bytes.value(entry))?;
+                    let value = self.push(values.value(entry))?;
                     if let Some(place) = known.get_mut(entry) {
                         *place = Some((value, self.is_coded()));
                     }
@@ -202,6 +208,36 @@ impl Strings {
             };
         }
         Ok(())
+    }
+
+    /// Copies values when neither side has a dictionary.
+    fn add_plain(&mut self, values: Contents<'_>, nulls: &Selection, rows: &Selection) -> Result<(), OutOfMemory> {
+        self.starts.own().try_reserve(rows.count())?;
+        for row in rows.iter() {
+            let start = match nulls.contains(row) {
+                true => 0,
+                false => self.append_from(values, row)?,
+            };
+            self.starts.own().push(start);
+        }
+        Ok(())
+    }
+
+    /// Like [`Self::append`]. A short value is copied with the bytes behind it, since a copy of constant length needs no call or branch.
+    #[inline(always)]
+    fn append_from(&mut self, values: Contents<'_>, entry: usize) -> Result<u32, OutOfMemory> {
+        let value = values.value(entry);
+        let window = values.data().get(values.start(entry)..).and_then(<[u8]>::first_chunk::<SHORT_BYTES>);
+        let start = self.bytes.len();
+        let Some(window) = window.filter(|_| value.len() <= SHORT_BYTES) else {
+            return self.append(value);
+        };
+        let place = u32::try_from(start).map_err(|_| OutOfMemory)?;
+        self.bytes.try_reserve(SHORT_BYTES)?;
+        self.bytes.extend_from_slice(window);
+        self.bytes.truncate(start + value.len().next_multiple_of(ALIGN));
+        self.widest = self.widest.max(value.len());
+        Ok(place)
     }
 
     fn push_nothing(&mut self) -> Result<(), OutOfMemory> {
@@ -238,6 +274,15 @@ impl Stored {
             Kind::Bytes(physical) => StoredValues::Bytes(Strings::new(physical)),
         };
         Self { held, rows: 0, nulls: Cells::default(), sealed: None }
+    }
+
+    /// Without rows, but with room for a batch of numbers.
+    pub fn for_batch(kind: Kind) -> Self {
+        let mut stored = Self::new(kind);
+        if let StoredValues::Words(words) | StoredValues::Decimals(Numbers { integers: words, .. }) = &mut stored.held {
+            words.own().reserve_exact(MAX_ROWS);
+        }
+        stored
     }
 
     /// Bytes held.
@@ -338,12 +383,11 @@ impl Stored {
     /// A column with the values of rows, NULL where the row is [`NONE`]. There are no more than a batch has.
     pub fn take(&self, rows: &[u32]) -> Column {
         let mut nulls = Selection::first(rows.len());
-        match &self.nulls[..] {
-            [] => nulls.keep(rows, |row| *row == NONE),
-            // Branch-free, because unmatched rows are common.
-            flags => {
-                nulls = nulls.filter(|index| (rows[index] == NONE) | flags[(rows[index] as usize).min(flags.len() - 1)])
-            }
+        nulls.keep(rows, |row| *row == NONE);
+        if !self.nulls.is_empty() {
+            let mut stored_nulls = Selection::first(rows.len());
+            stored_nulls.keep(&taken(&self.nulls, rows), |is_null| *is_null);
+            nulls = nulls.or(&stored_nulls);
         }
         let values = match &self.held {
             StoredValues::Truth(held) => {

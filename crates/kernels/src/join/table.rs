@@ -10,7 +10,7 @@ pub use common::CommonTable;
 use super::key_ranks::{KeyRanks, find_heads};
 use super::{Cells, KeyFilter};
 use crate::aggregate::{Equality, Key, OutOfMemory, mix};
-use crate::batch::{Column, Kind, MAX_ROWS, append_selected};
+use crate::batch::{Column, Kind, MAX_ROWS, append_selected, bounds};
 use orochi_encoding::Selection;
 use orochi_simd::{bits, kernel, prefetch_element};
 
@@ -121,13 +121,17 @@ impl Table {
             let nulls = column.null_rows().and(&plain);
             key.words(column, &plain.and_not(&nulls), out)?;
             nulls.iter().for_each(|row| out[row] = NULL_WORD);
-            if columns.len() == 1 {
-                let word = plain.iter().map(|row| out[row] as i64);
-                self.bounds = word.fold(self.bounds, |(low, high), word| (low.min(word), high.max(word)));
-            }
             let words = words.own();
             words.try_reserve(count)?;
             append_selected(words, out, rows);
+            if columns.len() == 1 {
+                let (low, high) = if plain == *rows {
+                    bounds(bytemuck::cast_slice(&words[words.len() - count..]))
+                } else {
+                    bounds(&Vec::from_iter(plain.iter().map(|row| out[row] as i64)))
+                };
+                self.bounds = (low.min(self.bounds.0), high.max(self.bounds.1));
+            }
         }
         let next = self.next.own();
         next.try_reserve(count)?;
