@@ -150,7 +150,7 @@ fn check_stripe(store: &Store, survey: &Survey, meta: StripeMeta, findings: &mut
 }
 
 fn read(store: &Store, stripe: &OpenStripe, column: usize, vector: usize) -> Result<(), OrochiError> {
-    let found = stripe.vector(store, column, vector, CachePolicy::Bypass, None, None)?;
+    let found = stripe.vector(store, column, vector, CachePolicy::Bypass, None)?;
     let found = stripe.finish(store, column, found, &Selection::first(MAX_VECTOR_ROWS))?;
     let directory = stripe.directory(store, column)?;
     let zone = directory.entries().get(vector).and_then(|entry| entry.zone);

@@ -16,7 +16,7 @@ pub fn count(store: &Store, stripe: &OpenStripe, column: usize) -> Result<Option
         None => {
             for vector in 0..footer.vector_count() {
                 check_for_interrupts();
-                let found = stripe.vector(store, column, vector, CachePolicy::Bypass, None, None)?;
+                let found = stripe.vector(store, column, vector, CachePolicy::Bypass, None)?;
                 let found = stripe.finish(store, column, found, &Selection::first(MAX_VECTOR_ROWS))?;
                 let values = (0..MAX_VECTOR_ROWS).filter_map(|row| found.get(row));
                 values.for_each(|value| sketch.add(&entry.column_type, value));

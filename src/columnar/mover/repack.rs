@@ -73,7 +73,7 @@ fn download_keys(table: Rel, indexes: &[Oid]) -> Result<(), OrochiError> {
         for column in columns.iter().filter(|column| **column < usize::from(described.meta.column_count)) {
             for vector in 0..stripe.footer().vector_count() {
                 check_for_interrupts();
-                stripe.vector(&store, *column, vector, CachePolicy::Bypass, None, None)?;
+                stripe.vector(&store, *column, vector, CachePolicy::Bypass, None)?;
             }
         }
     }

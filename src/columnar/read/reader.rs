@@ -179,7 +179,7 @@ impl RowReader {
             self.scans.resize_with(self.scans.len().max(column + 1), ColumnScan::default);
             self.scans[column].vector(store, &self.stripe, column, vector, recycled)?
         } else {
-            self.stripe.vector(store, column, vector as usize, self.keep, recycled, None)?
+            self.stripe.vector(store, column, vector as usize, self.keep, recycled)?
         };
         self.narrowed.put(column, found.clone());
         Ok(found)
@@ -285,7 +285,7 @@ impl RowReader {
                 Some(found) => found,
                 None => {
                     let recycled = self.recycled.take(column);
-                    self.stripe.vector(store, column, vector as usize, self.keep, recycled, None)?
+                    self.stripe.vector(store, column, vector as usize, self.keep, recycled)?
                 }
             };
         self.stripe.finish(store, column, found, &self.selected)

@@ -43,7 +43,6 @@ use pieces::Pieces;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::ops::RangeInclusive;
 use std::rc::Rc;
-use window::Window;
 
 /// No vector is longer than this when decompressed.
 const MAX_RAW: usize = MAX_VECTOR_BYTES;
@@ -587,7 +586,6 @@ impl OpenStripe {
         vector: usize,
         keep: CachePolicy,
         recycled: Option<Rc<Vector>>,
-        window: Option<&mut Window>,
     ) -> Result<Rc<Vector>, OrochiError> {
         let part = Part::Vector(column as u32, vector as u32);
         let is_kept = keep != CachePolicy::Bypass;
@@ -598,7 +596,7 @@ impl OpenStripe {
         let memory = Rc::get_mut(&mut allocation).map(std::mem::take).unwrap_or_default();
         let mut found = match self.footer().is_shredded(column) {
             true => self.assemble(store, column, vector, memory)?,
-            false => self.decode(store, column, vector, memory, window)?,
+            false => self.decode(store, column, vector, memory)?,
         };
         if is_kept {
             found
@@ -617,34 +615,16 @@ impl OpenStripe {
 
     /// Reads a vector as it is stored.
     #[inline(always)]
-    fn decode(
-        &self,
-        store: &Store,
-        column: usize,
-        vector: usize,
-        memory: Vector,
-        window: Option<&mut Window>,
-    ) -> Result<Vector, OrochiError> {
+    fn decode(&self, store: &Store, column: usize, vector: usize, memory: Vector) -> Result<Vector, OrochiError> {
         let directory = self.directory(store, column)?;
         let fail = |error| self.column_error(store, column, error);
         let entry = directory.entry(vector).map_err(|e| fail(e.into()))?;
         let column_type = &self.footer().column(column).map_err(|e| fail(e.into()))?.column_type;
         let mut source = self.source(store);
-        let found = SCRATCH.with_borrow_mut(|(bytes, decoder)| {
-            let found = match (self.meta.cold, window) {
-                (None, Some(window)) if Window::suits(entry) => {
-                    window.read(&mut source, entry, &directory.entries()[vector + 1..]).and_then(|stored| {
-                        Ok(decoder.decode(&column_type.widened(entry.encoding), entry, stored, MAX_RAW, memory)?)
-                    })
-                }
-                (None, _) => read_vector(&mut source, column_type, entry, MAX_RAW, bytes, decoder, memory),
-                (Some(_), _) => cold::read(store, self, column, directory.entries(), vector, bytes)
-                    .and_then(|()| Ok(decoder.decode(column_type, entry, bytes.as_slice(), MAX_RAW, memory)?)),
-            };
-            if bytes.capacity() + decoder.memory() > KEPT_SCRATCH {
-                (*bytes, *decoder) = Default::default();
-            }
-            found
+        let found = with_scratch(|bytes, decoder| match self.meta.cold {
+            None => read_vector(&mut source, column_type, entry, MAX_RAW, bytes, decoder, memory),
+            Some(_) => cold::read(store, self, column, directory.entries(), vector, bytes)
+                .and_then(|()| Ok(decoder.decode(column_type, entry, bytes.as_slice(), MAX_RAW, memory)?)),
         });
         found.map_err(fail)
     }
@@ -652,7 +632,7 @@ impl OpenStripe {
     /// Rebuilds the documents of a shredded column.
     #[inline(never)]
     fn assemble(&self, store: &Store, column: usize, vector: usize, memory: Vector) -> Result<Vector, OrochiError> {
-        let read = |number| self.decode(store, number, vector, Vector::default(), None);
+        let read = |number| self.decode(store, number, vector, Vector::default());
         let subcolumns = self
             .footer()
             .subcolumns(column)
@@ -676,6 +656,18 @@ impl OpenStripe {
         }
         Ok(vector)
     }
+}
+
+/// Lends the session's buffers for decoding, and frees them if they have grown large.
+#[inline(always)]
+fn with_scratch<T>(decode: impl FnOnce(&mut AlignedBuf, &mut Decoder) -> T) -> T {
+    SCRATCH.with_borrow_mut(|(bytes, decoder)| {
+        let result = decode(bytes, decoder);
+        if bytes.capacity() + decoder.memory() > KEPT_SCRATCH {
+            (*bytes, *decoder) = Default::default();
+        }
+        result
+    })
 }
 
 /// Virtual blocks that the interval of a descriptor spans.

@@ -78,7 +78,7 @@ impl OpenStripe {
         let fail = |error| self.column_error(store, column, error);
         let entry = *self.lookup_directory(store, column)?.entry(at.vector as usize).map_err(|it| fail(it.into()))?;
         if entry.raw_len > MAX_PAYLOAD_BYTES && entry.encoding != Encoding::Wide {
-            let vector = self.vector(store, column, at.vector as usize, CachePolicy::InSession, None, None)?;
+            let vector = self.vector(store, column, at.vector as usize, CachePolicy::InSession, None)?;
             return Ok(take(vector.get(at.index.into())));
         }
         BUFFERS.with_borrow_mut(|buffers| {

@@ -73,7 +73,7 @@ fn passing(store: &Store, stripe: &Rc<OpenStripe>, vector: usize, conditions: &[
         .entries()
         .get(vector)
         .filter(|it| it.raw_len <= MAX_VECTOR_BYTES && usize::from(it.rows) == MAX_VECTOR_ROWS)?;
-    let values = stripe.vector(store, *column, vector, CachePolicy::Bypass, None, None).ok()?;
+    let values = stripe.vector(store, *column, vector, CachePolicy::Bypass, None).ok()?;
     let values = stripe.finish(store, *column, values, &rows).ok()?;
     for Condition { test, exact, hashes, .. } in conditions {
         values.narrow(*order, test, &mut rows);

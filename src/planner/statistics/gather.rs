@@ -225,7 +225,7 @@ impl Gatherer<'_> {
             }
             self.bytes -= len;
             read += len;
-            let found = open.vector(self.store, self.column, vector, CachePolicy::Bypass, None, None)?;
+            let found = open.vector(self.store, self.column, vector, CachePolicy::Bypass, None)?;
             let found = open.finish(self.store, self.column, found, &Selection::first(MAX_VECTOR_ROWS))?;
             let mut sketch = Sketch::default();
             let rows = 0..usize::from(entry.rows);

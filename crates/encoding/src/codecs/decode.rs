@@ -59,14 +59,27 @@ impl Decoder {
         entry: &VectorEntry,
         bytes: &[u8],
         max_raw: usize,
-        recycled: Vector,
+        mut recycled: Vector,
     ) -> Result<Vector> {
+        self.decode_into(column, entry, bytes, max_raw, &mut recycled)?;
+        Ok(recycled)
+    }
+
+    /// [`Self::decode`] without moving the vector. After an error, it must not be read.
+    pub fn decode_into(
+        &mut self,
+        column: &ColumnType,
+        entry: &VectorEntry,
+        bytes: &[u8],
+        max_raw: usize,
+        vector: &mut Vector,
+    ) -> Result<()> {
         verify(entry, bytes, max_raw)?;
-        let mut vector = reset(recycled, column, entry);
+        reset(vector, column, entry);
         let mut payload = std::mem::take(&mut self.payload);
-        let result = self.fill(&mut vector, entry, bytes, max_raw, &mut payload);
+        let result = self.fill(vector, entry, bytes, max_raw, &mut payload);
         self.payload = payload;
-        result.map(|()| vector)
+        result
     }
 
     fn fill(
@@ -244,7 +257,7 @@ pub(crate) fn verify(entry: &VectorEntry, bytes: &[u8], max_raw: usize) -> Resul
     Ok(())
 }
 
-fn reset(mut vector: Vector, column: &ColumnType, entry: &VectorEntry) -> Vector {
+fn reset(vector: &mut Vector, column: &ColumnType, entry: &VectorEntry) {
     vector.physical = column.physical;
     vector.rows = usize::from(entry.rows);
     vector.null_count = usize::from(entry.null_count);
@@ -257,7 +270,6 @@ fn reset(mut vector: Vector, column: &ColumnType, entry: &VectorEntry) -> Vector
     if entry.encoding != Encoding::Decimal || vector.null_count == vector.rows {
         vector.decimals = None;
     }
-    vector
 }
 
 /// [`Decoder::decode`] without a copy, for verbatim bytes that were read into the vector's own buffer.
@@ -265,10 +277,10 @@ pub(crate) fn decode_in_place(
     column: &ColumnType,
     entry: &VectorEntry,
     max_raw: usize,
-    vector: Vector,
+    mut vector: Vector,
 ) -> Result<Vector> {
     verify(entry, vector.data.as_slice(), max_raw)?;
-    let mut vector = reset(vector, column, entry);
+    reset(&mut vector, column, entry);
     plain(&mut vector, entry.encoding).map(|()| vector)
 }
 

@@ -377,12 +377,20 @@ kernel! {
 fn decode_dictionary(cursor: &mut Cursor<'_>, out: &mut [i64], scratch: &mut IntegerScratch) -> Result<()> {
     let entries = read_list(cursor, MAX_DISTINCT, &mut scratch.first)?;
     frame::decode(cursor, out)?;
-    let mut valid = true;
-    for value in out {
-        match usize::try_from(*value).ok().and_then(|code| entries.get(code)) {
-            Some(entry) => *value = *entry,
-            None => valid = false,
-        }
+    if greatest_code(out) >= entries.len() as u64 {
+        return Err(EncodingError::inconsistent(WHAT, "dictionary code is out of range"));
     }
-    if valid { Ok(()) } else { Err(EncodingError::inconsistent(WHAT, "dictionary code is out of range")) }
+    // With a slot for every byte, the loop needs no bounds check.
+    let mut table = [0; MAX_DISTINCT];
+    table[..entries.len()].copy_from_slice(entries);
+    for value in out {
+        *value = table[*value as usize % MAX_DISTINCT];
+    }
+    Ok(())
+}
+
+kernel! {
+    fn greatest_code(codes: &[i64]) -> u64 {
+        codes.iter().fold(0, |greatest, code| greatest.max(*code as u64))
+    }
 }

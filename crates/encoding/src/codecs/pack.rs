@@ -184,29 +184,41 @@ pub(crate) fn get(cursor: &mut Cursor<'_>, width: u8, count: usize, index: usize
     Ok((pair >> (row * width % bits) & mask) as u64)
 }
 
-fn unpack_stream<T: Unpacked>(bytes: &[u8], width: u8, base: T, out: &mut [T]) {
-    let (mask, width) = (((1u128 << width) - 1) as u64, usize::from(width));
-    if width == 0 {
-        return out.fill(base);
-    }
-    let mut done = 0;
-    if width <= 16 {
-        // Eight values start at a byte boundary, and four of them fit in a word.
-        for group in out.as_chunks_mut::<8>().0 {
-            let window = load_padded(&bytes[done / 8 * width..]);
-            for (half, mut word) in
-                group.as_chunks_mut::<4>().0.iter_mut().zip([window as u64, (window >> (4 * width)) as u64])
-            {
-                for out in half {
-                    *out = base.plus(word & mask);
-                    word >>= width;
-                }
-            }
-            done += 8;
+kernel! {
+    fn unpack_stream<T: Unpacked>(bytes: &[u8], width: u8, base: T, out: &mut [T]) {
+        let (mask, width) = (((1u128 << width) - 1) as u64, usize::from(width));
+        if width == 0 {
+            return out.fill(base);
         }
-    }
-    for (index, out) in out.iter_mut().enumerate().skip(done) {
-        *out = base.plus((load_padded(&bytes[index * width / 8..]) >> (index * width % 8)) as u64 & mask);
+        let mut done = 0;
+        // Eight values start at a byte boundary, and each of them lies within the word at its first byte.
+        if width <= 56 {
+            for group in out.as_chunks_mut::<8>().0 {
+                let Some(window) = bytes.get(done / 8 * width..).and_then(<[u8]>::first_chunk::<72>) else { break };
+                for (index, out) in group.iter_mut().enumerate() {
+                    let word = window[index * width / 8 % 64..].first_chunk().map_or(0, |word| u64::from_le_bytes(*word));
+                    *out = base.plus(word >> (index * width % 8) & mask);
+                }
+                done += 8;
+            }
+        }
+        if width <= 16 {
+            // Four values fit in a word.
+            for group in out[done..].as_chunks_mut::<8>().0 {
+                let window = load_padded(&bytes[done / 8 * width..]);
+                let halves = [window as u64, (window >> (4 * width)) as u64];
+                for (half, mut word) in group.as_chunks_mut::<4>().0.iter_mut().zip(halves) {
+                    for out in half {
+                        *out = base.plus(word & mask);
+                        word >>= width;
+                    }
+                }
+                done += 8;
+            }
+        }
+        for (index, out) in out.iter_mut().enumerate().skip(done) {
+            *out = base.plus((load_padded(&bytes[index * width / 8..]) >> (index * width % 8)) as u64 & mask);
+        }
     }
 }
 

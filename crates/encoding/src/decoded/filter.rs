@@ -5,6 +5,10 @@ use super::values::value_at;
 use super::vector::{Decimals, Nulls, Vector};
 use crate::summaries::zone::{Zone, order_keys, scaled_zone};
 use crate::types::{Order, Physical};
+use std::cell::Cell;
+
+/// Up to this many ranges of a list are each compared with all values.
+const FEW_RANGES: usize = 16;
 
 impl Vector {
     /// Takes out of `rows` those whose value cannot pass the test. `order` is that of the column, and of the test's keys.
@@ -46,15 +50,15 @@ impl Vector {
             let entry = |row: usize| codes.get(row).map_or(row, |code| usize::from(*code));
             return rows.retain(|row| starts.get(entry(row)).is_none_or(|start| start_passes(*start)));
         }
-        let integer = |key: u64| (key ^ (1 << 63)) as i64;
         match (self.fixed(), test) {
             (Some((data, len @ (2 | 4 | 8))), Test::Between(low, high)) if order == Order::Signed => {
-                let range = integer(*low)..=integer(*high);
-                match len {
-                    8 => rows.keep(data.as_chunks().0, |value| range.contains(&i64::from_le_bytes(*value))),
-                    4 => rows.keep(data.as_chunks().0, |value| range.contains(&i32::from_le_bytes(*value).into())),
-                    _ => rows.keep(data.as_chunks().0, |value| range.contains(&i16::from_le_bytes(*value).into())),
-                }
+                *rows = integers_within(data, len, Zone { min: *low, max: *high }, *rows);
+            }
+            (Some((data, len @ (2 | 4 | 8))), Test::OneOf(zones))
+                if order == Order::Signed && zones.len() <= FEW_RANGES =>
+            {
+                let passing = zones.iter().map(|zone| integers_within(data, len, *zone, *rows));
+                *rows = passing.fold(Selection::none(), |all, some| all.or(&some));
             }
             (Some((data, 8)), Test::Between(low, high)) if order == Order::Float8 => {
                 rows.keep(data.as_chunks().0, |value| {
@@ -64,6 +68,18 @@ impl Vector {
             _ => rows.retain(|row| passes(self.get(row))),
         }
     }
+}
+
+/// The rows whose signed integer of `len` bytes has a key within a zone.
+fn integers_within(data: &[u8], len: usize, zone: Zone, mut rows: Selection) -> Selection {
+    let integer = |key: u64| (key ^ (1 << 63)) as i64;
+    let range = integer(zone.min)..=integer(zone.max);
+    match len {
+        8 => rows.keep(data.as_chunks().0, |value| range.contains(&i64::from_le_bytes(*value))),
+        4 => rows.keep(data.as_chunks().0, |value| range.contains(&i32::from_le_bytes(*value).into())),
+        _ => rows.keep(data.as_chunks().0, |value| range.contains(&i16::from_le_bytes(*value).into())),
+    }
+    rows
 }
 
 /// The order key of a string with a one-byte header, without a branch on its length. `None` for others, and near the end of the data.
@@ -88,22 +104,52 @@ impl Vector {
     }
 }
 
+/// All that the result of [`Decimals::integers_between`] depends on.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Search {
+    low: u64,
+    high: u64,
+    unit: i64,
+    scale: u8,
+}
+
+type SearchResult = (Search, Option<(i64, i64)>);
+
+const RECENT_SEARCHES: usize = 16;
+
+thread_local! {
+    /// The binary searches take longer than testing a vector, and most vectors of a column have the same scale.
+    static RECENT: [Cell<Option<SearchResult>>; RECENT_SEARCHES] = const { [const { Cell::new(None) }; _] };
+}
+
 impl Decimals {
     fn narrow(&self, test: &Test, rows: &mut Selection) {
         match test {
             Test::Between(low, high) => {
-                let least = first_integer(|value| self.zone(value).max >= *low);
-                let beyond = first_integer(|value| self.zone(value).min > *high);
-                // Nothing lies beyond a bound that there is not.
-                let (Some(least), greatest) = (least, beyond.map_or(Some(i64::MAX), |beyond| beyond.checked_sub(1)))
-                else {
-                    return *rows = Selection::first(0);
+                let Some((least, greatest)) = self.integers_between(*low, *high) else {
+                    return *rows = Selection::none();
                 };
-                let Some(greatest) = greatest else { return *rows = Selection::first(0) };
                 rows.keep(&self.integers, |value| (least..=greatest).contains(value));
             }
             _ => rows.retain(|row| self.integers.get(row).is_none_or(|value| test.meets(self.zone(*value)))),
         }
+    }
+
+    /// The range of the integers whose keys may lie between two keys; `None` if there are none.
+    fn integers_between(&self, low: u64, high: u64) -> Option<(i64, i64)> {
+        let search = Search { low, high, unit: self.unit, scale: self.scale };
+        let slot = (low ^ high.rotate_left(32)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - RECENT_SEARCHES.ilog2());
+        RECENT.with(|recent| {
+            let slot = &recent[slot as usize];
+            if let Some((_, range)) = slot.get().filter(|(known, _)| *known == search) {
+                return range;
+            }
+            let least = first_integer(|value| self.zone(value).max >= low);
+            let beyond = first_integer(|value| self.zone(value).min > high);
+            let range = least.zip(beyond.map_or(Some(i64::MAX), |beyond| beyond.checked_sub(1)));
+            slot.set(Some((search, range)));
+            range
+        })
     }
 
     /// Keys between which an integer lies as a numeric; they grow with it.

@@ -71,7 +71,7 @@ proptest! {
     }
 
     #[test]
-    fn packed_numbers_survive(width in 0..=64u8, count in prop_oneof![0..100usize, Just(1024)], seed in any::<u64>()) {
+    fn packed_numbers_survive(width in 0..=64u8, count in prop_oneof![0..100usize, 100..1024usize, Just(1024)], seed in any::<u64>()) {
         let mask = if width == 0 { 0 } else { u64::MAX >> (64 - width) };
         let values: Vec<u64> = (0..count as u64).map(|i| (seed ^ i).wrapping_mul(0x9e37_79b9_7f4a_7c15) & mask).collect();
         let mut bytes = vec![];
