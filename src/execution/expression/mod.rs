@@ -39,6 +39,7 @@ use function::Function;
 use kernels::numerics::{summands, unpacked};
 use logic::Connective;
 use membership::Membership;
+use native::{CompareAs, Native};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
 pub use plain::plain;
@@ -226,10 +227,40 @@ impl Program {
 
     /// Removes the rows for which a condition is not true.
     pub fn filter(&mut self, root: Root, rows: &mut Selection, input: &mut dyn Input) -> Result<(), OrochiError> {
-        if !rows.is_empty() {
-            *rows = rows.and(&self.evaluate(root, rows, input)?.true_rows());
+        if rows.is_empty() {
+            return Ok(());
         }
+        let passing = match self.compare_input(root, rows, input)? {
+            Some(passing) => passing,
+            None => self.evaluate(root, rows, input)?.true_rows(),
+        };
+        *rows = rows.and(&passing);
         Ok(())
+    }
+
+    /// The most common filter, a comparison of a numeric input with a constant, takes less time than building its result column would.
+    /// `None` for other conditions, and until the constant has been evaluated.
+    fn compare_input(
+        &self,
+        root: Root,
+        rows: &Selection,
+        input: &mut dyn Input,
+    ) -> Result<Option<Selection>, OrochiError> {
+        let Op::Call(call, arguments) = &self.nodes[root.0].op else { return Ok(None) };
+        let (Some(Native::Compare(comparison, way)), [left, right]) = (call.shortcuts.native, &arguments[..]) else {
+            return Ok(None);
+        };
+        let (Op::Input(number), Node { is_stable: true, known: Some((_, constant)), .. }) =
+            (&self.nodes[*left].op, &self.nodes[*right])
+        else {
+            return Ok(None);
+        };
+        if matches!(way, CompareAs::Content | CompareAs::Padded) || constant.is_null(0) {
+            return Ok(None);
+        }
+        let column = input.column(*number)?;
+        let present = rows.and_not(&column.null_rows());
+        Ok(way.compare(comparison, &column, constant, &present, input.len()).map(|passing| passing.and(&present)))
     }
 
     fn value(&mut self, index: usize, rows: &Selection, input: &mut dyn Input) -> Result<Rc<Column>, Stop> {

@@ -198,10 +198,11 @@ impl Table {
             };
             rows = rows.filter(is_missing).or(&rows.and(nulls));
         }
-        if words.is_some() {
-            self.word_keys.try_reserve(rows.count()).ok()?;
+        let mut numbers = [0; MAX_ROWS];
+        match words {
+            Some(_) => self.word_keys.try_reserve(rows.count()).ok()?,
+            None => self.intern_keys(keys, &rows, &mut numbers)?,
         }
-        let mut buffer = Vec::new();
         for row in rows.iter() {
             entries[row] = match &words {
                 Some((_, nulls)) if nulls.contains(row) => *self.null_key.get_or_insert(next),
@@ -210,7 +211,7 @@ impl Table {
                     self.recent[words.get(row) as usize % RECENT] = (words.get(row), entry);
                     entry
                 }
-                None => self.other_keys.number(encode_key(keys, row, &mut buffer)?).ok()?,
+                None => numbers[row] as u32,
             };
             if entries[row] == next {
                 missing.insert(row);
@@ -218,6 +219,18 @@ impl Table {
             }
         }
         Some(missing)
+    }
+
+    /// Interns the keys of a batch together, so that the cache misses of their lookups overlap.
+    fn intern_keys(&mut self, keys: &[&Column], rows: &Selection, numbers: &mut [u64; MAX_ROWS]) -> Option<()> {
+        let (mut buffer, mut ranges) = (Vec::new(), [(0, 0); MAX_ROWS]);
+        for row in rows.iter() {
+            let start = buffer.len();
+            encode_key(keys, row, &mut buffer)?;
+            ranges[row] = (start as u32, buffer.len() as u32);
+        }
+        let key = |row: usize| &buffer[ranges[row].0 as usize..ranges[row].1 as usize];
+        self.other_keys.numbers_of(rows, key, |_| (), numbers).ok()
     }
 
     fn store(&mut self, column: &Column, rows: &Selection) -> Option<()> {
@@ -300,11 +313,11 @@ fn short(value: &[u8]) -> Option<&[u8]> {
     (value.len() <= MAX_VALUE_BYTES).then_some(value)
 }
 
-/// Concatenates a row's arguments. Each starts with a tag, and has a fixed length or a varlena header.
+/// Appends a row's arguments. Each starts with a tag, and has a fixed length or a varlena header.
 #[inline(always)]
-fn encode_key<'a>(keys: &[&Column], row: usize, buffer: &'a mut Vec<u8>) -> Option<&'a [u8]> {
-    buffer.clear();
+fn encode_key(keys: &[&Column], row: usize, buffer: &mut Vec<u8>) -> Option<()> {
     for key in keys {
+        buffer.try_reserve(1 + MAX_VALUE_BYTES).ok()?;
         let place = key.place(row);
         match &key.values {
             _ if key.is_null(row) => buffer.push(0),
@@ -324,5 +337,5 @@ fn encode_key<'a>(keys: &[&Column], row: usize, buffer: &'a mut Vec<u8>) -> Opti
             }
         }
     }
-    Some(buffer)
+    Some(())
 }

@@ -90,7 +90,10 @@ impl Equality {
 /// Most keys are short, and are hashed inline.
 #[inline(always)]
 fn hash_bytes(bytes: &[u8]) -> u64 {
-    ShortString::of_content(bytes).map_or_else(|| xxh3_64(bytes), ShortString::hash)
+    match ShortString::of_content(bytes) {
+        Some(short) => short.hash(),
+        None => xxh3_64(bytes),
+    }
 }
 
 fn identity_of(float: f64) -> u64 {
@@ -213,7 +216,19 @@ impl Interner {
             rows = rows.and_not(&empty);
         }
         rows = rows.and_not(&self.find_short(&rows, values, out));
-        self.hash_and_prefetch(&rows, values, out);
+        self.numbers_of(&rows, |row| values.value(row), |row| values.prefetch_after(row), out)
+    }
+
+    /// Interns a value for each row, in row order. The equality must not be opaque. `before` may prefetch later values.
+    #[inline(always)]
+    pub fn numbers_of<'a>(
+        &mut self,
+        rows: &Selection,
+        value: impl Fn(usize) -> &'a [u8],
+        before: impl Fn(usize),
+        out: &mut [u64; MAX_ROWS],
+    ) -> Result<(), OutOfMemory> {
+        self.hash_and_prefetch(rows, &value, before, out);
         for row in rows.iter() {
             out[row] = self.number_hashed(out[row], value(row))?.into();
         }
@@ -224,7 +239,7 @@ impl Interner {
     pub fn find_all(&self, rows: &Selection, values: Contents<'_>, out: &mut [u64; MAX_ROWS]) -> Selection {
         let short = self.find_short(rows, values, out);
         let others = rows.and_not(&short);
-        self.hash_and_prefetch(&others, values, out);
+        self.hash_and_prefetch(&others, |row| values.value(row), |row| values.prefetch_after(row), out);
         let found = others.filter(|row| {
             self.find_hashed(out[row], values.value(row)).inspect(|number| out[row] = (*number).into()).is_some()
         });
@@ -261,10 +276,16 @@ impl Interner {
     }
 
     /// Prefetches each step of the lookup for all rows, so that their cache misses overlap.
-    fn hash_and_prefetch(&self, rows: &Selection, values: Contents<'_>, hashes: &mut [u64; MAX_ROWS]) {
+    fn hash_and_prefetch<'a>(
+        &self,
+        rows: &Selection,
+        value: impl Fn(usize) -> &'a [u8],
+        before: impl Fn(usize),
+        hashes: &mut [u64; MAX_ROWS],
+    ) {
         for row in rows.iter() {
-            values.prefetch_after(row);
-            hashes[row] = self.equality.hash(values.value(row));
+            before(row);
+            hashes[row] = self.equality.hash(value(row));
             self.table.prefetch(hashes[row]);
         }
         if self.table.is_large() {
