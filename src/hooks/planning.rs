@@ -251,17 +251,27 @@ impl Call {
         let outer_statement = heap_planning::begin_statement(self.is_cursor());
         // SAFETY: the query is copied before planning consumes it.
         unsafe {
-            let has_forms =
-                !is_simple && decorrelation::may_have(query) || eager_aggregation::may_concern(self.query());
+            // In a cluster, aggregates are split between nodes and return transition states.
+            let may_aggregate_eagerly = map::is_absent();
+            let has_forms = !is_simple && decorrelation::may_have(query)
+                || may_aggregate_eagerly && eager_aggregation::may_concern(self.query());
             let copy = self.run_if(has_forms, || {
-                let copy = alternatives::copy_if_any(query);
+                let copy = alternatives::copy_if_any(query, may_aggregate_eagerly);
                 let must_keep_form = !copy.is_null() && shippable::settings::are_reread_by(Ref::of(query).node());
                 if must_keep_form { std::ptr::null_mut() } else { copy }
             });
             let mut plan = self.plan_form(is_simple);
             if let Some(copy) = copy.filter(|copy| !copy.is_null()) {
                 reserve::require();
-                plan = alternatives::cheapest(plan_alternative, copy, plan, text, options, parameters);
+                plan = alternatives::cheapest(
+                    plan_alternative,
+                    copy,
+                    plan,
+                    text,
+                    options,
+                    parameters,
+                    may_aggregate_eagerly,
+                );
             }
             note_scans(outer_has_scans);
             heap_planning::end_statement(outer_statement);

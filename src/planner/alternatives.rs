@@ -34,7 +34,7 @@ fn reads_expensive_tables(statement: Ref<Query>) -> bool {
 /// # Safety
 /// `query` must be a rewritten query that has not been planned.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn copy_if_any(query: *mut Query) -> *mut Query {
+pub unsafe extern "C-unwind" fn copy_if_any(query: *mut Query, may_aggregate_eagerly: bool) -> *mut Query {
     // SAFETY: the rewriter returns well-formed trees, which live until planning ends.
     let statement = unsafe { Ref::of(query) };
     let levels = statement.levels();
@@ -44,7 +44,9 @@ pub unsafe extern "C-unwind" fn copy_if_any(query: *mut Query) -> *mut Query {
     let has_others = if has_subqueries(&levels) {
         entries().any(is_vectorized) || reads_expensive_tables(statement)
     } else {
-        levels.iter().any(|level| eager_aggregation::may_concern(*level)) && entries().any(is_vectorized)
+        may_aggregate_eagerly
+            && levels.iter().any(|level| eager_aggregation::may_concern(*level))
+            && entries().any(is_vectorized)
     };
     if has_others { statement.copy().raw() } else { std::ptr::null_mut() }
 }
@@ -111,6 +113,7 @@ pub unsafe extern "C-unwind" fn cheapest(
     text: *const std::ffi::c_char,
     options: i32,
     parameters: ParamListInfo,
+    may_aggregate_eagerly: bool,
 ) -> *mut PlannedStmt {
     // SAFETY: both trees are well-formed, and only copies of the query are changed or planned.
     let mut search = unsafe {
@@ -148,7 +151,7 @@ pub unsafe extern "C-unwind" fn cheapest(
     if is_analytical && settings::enable_cte_inlining() && search.is_worthwhile() {
         cte_inlining::alternatives(search.query).into_iter().for_each(|other| search.consider(other, search.form));
     }
-    if is_analytical && search.is_worthwhile() {
+    if is_analytical && may_aggregate_eagerly && search.is_worthwhile() {
         // SAFETY: the planner consumes a copy, with the arguments of the hook.
         let plan_query = |query: Ref<Query>| unsafe {
             Ref::new(decorrelation::plan(planner, query.copy().raw(), search.form.as_ref(), text, options, parameters))

@@ -19,7 +19,6 @@ mod keys;
 mod rewrite;
 
 use super::settings;
-use crate::cluster::metadata::map;
 use crate::pg::node::{Ref, field, nodes, set};
 use crate::pg::pg_sys::{PlannedStmt, Query};
 
@@ -34,8 +33,7 @@ pub fn may_concern(query: Ref<Query>) -> bool {
         let Some(tree) = field!(query.jointree) else { return false };
         nodes!(tree.fromlist).len() > 1 || nodes!(tree.fromlist).iter().any(|item| item.as_join().is_some())
     };
-    // In a cluster, aggregates are split between nodes and return transition states.
-    (query.is_grouped() || is_distinct) && has_join() && settings::enable_eager_aggregation() && map::is_absent()
+    (query.is_grouped() || is_distinct) && has_join() && settings::enable_eager_aggregation()
 }
 
 /// A plan that aggregates below joins, if it is clearly cheaper than `plan`. The statement must be unplanned, and lock no rows.
