@@ -13,16 +13,24 @@ pub type Block = [i64; 64];
 kernel! {
     fn portable_sums(blocks: &[Block], mask: &[u64]) -> (i64, i64) {
         let (mut wrapped, mut upper) = (0i64, 0i64);
-        for (block, bits) in blocks.iter().zip(mask).filter(|(_, bits)| **bits != 0) {
-            for (bit, value) in block.iter().enumerate() {
-                let value = if bits & 1 << bit != 0 { *value } else { 0 };
-                wrapped = wrapped.wrapping_add(value);
-                // AVX2 has no arithmetic shift of 64 bits, so the upper halves are biased to be unsigned.
-                upper = upper.wrapping_add(((value ^ i64::MIN) as u64 >> 32) as i64);
+        let mut count = 0;
+        let mut add = |value: i64| {
+            wrapped = wrapped.wrapping_add(value);
+            // AVX2 has no arithmetic shift of 64 bits, so the upper halves are biased to be unsigned.
+            upper = upper.wrapping_add(((value ^ i64::MIN) as u64 >> 32) as i64);
+        };
+        if mask.len() >= blocks.len() && mask.iter().fold(u64::MAX, |all, bits| all & bits) == u64::MAX {
+            blocks.as_flattened().iter().for_each(|value| add(*value));
+            count = blocks.len() as i64 * 64;
+        } else {
+            for (block, bits) in blocks.iter().zip(mask).filter(|(_, bits)| **bits != 0) {
+                for (bit, value) in block.iter().enumerate() {
+                    add(if bits & 1 << bit != 0 { *value } else { 0 });
+                }
+                count += 64;
             }
-            upper -= 64 << 31;
         }
-        (wrapped, upper)
+        (wrapped, upper - (count << 31))
     }
 }
 
