@@ -65,3 +65,20 @@ def test_roots_and_logarithms(session):
     for function in ("sqrt", "ln"):
         for argument in ("p", "f", "abs(d) + 0.001", "1 + z / 1000", "i::numeric", "abs(s) + 1", "a", "0 * f"):
             check_expression(session, f"{function}({argument})")
+
+
+@pytest.mark.slow
+def test_quotients_are_stored_by_digit(session):
+    make_twins(session, """SELECT i, nullif(i * 7919 % 50021 - 9000, 5) / 7.0 AS d, (i * 7919 % 5000) / 100.0 AS z, trim_scale(i * 37 % 1000 / 100.0) AS m
+        FROM generate_series(1, 6000) i""")
+    stored = ok(session, "SELECT DISTINCT column_name, split_part(encodings, ' ', 1) FROM orochi.columnar_stats('v') WHERE column_name <> 'i'")
+    assert sorted(stored) == [("d", "digits"), ("m", "decimal"), ("z", "digits")]
+    ok(session, "CREATE INDEX ON v (i)")
+    for table in "hv":
+        ok(session, f"UPDATE {table} SET d = d / 3 WHERE i % 100 = 0; DELETE FROM {table} WHERE z < 1")
+    check_same(session, "SELECT i, d::text, z::text, m::text FROM $t")
+    check_same(session, "SELECT count(*), sum(d)::text, sum(z)::text, sum(m)::text FROM $t WHERE d BETWEEN -100.5 AND 2000 AND m <> 2.5")
+    check_same(session, "SELECT a.i % 7, sum(b.d)::text, max(b.z) FROM $t a JOIN $t b ON a.i = 6001 - b.i GROUP BY 1")
+    ok(session, "SET enable_seqscan = off")
+    check_same(session, "SELECT d::text, z::text, m::text FROM $t WHERE i IN (1, 77, 1024, 1025, 5999)")
+    assert ok(session, "SELECT * FROM orochi.columnar_check('v')") == []

@@ -119,13 +119,13 @@ impl Layout {
     }
 }
 
-/// Decimals are excluded because other users of the cache expect finished vectors.
+/// Decimals are excluded because other users of the cache expect finished vectors, and digits because they grow severalfold when decoded.
 fn is_compressed_text(layout: &Layout, vector: u32) -> bool {
     matches!(layout.column_type.physical, Physical::Varlena { .. })
         && layout.directory.entries().get(vector as usize).is_some_and(|entry| {
             matches!(entry.encoding, Encoding::Fsst | Encoding::SeekableFsst)
                 || layout.is_shredded
-                || (entry.encoding != Encoding::Decimal
+                || (!matches!(entry.encoding, Encoding::Decimal | Encoding::Digits)
                     && entry.compression != Method::None
                     && entry.raw_len >= MIN_CACHED_BYTES)
         })

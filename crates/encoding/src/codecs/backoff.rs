@@ -51,6 +51,6 @@ pub(crate) struct EncodingHistory {
     pub has_had_strings: bool,
     /// The symbols.
     pub lessons: SymbolCache,
-    /// Set for subcolumns. Other columns must stay readable in footer version 2.
+    /// Set for subcolumns, whose readers all know mixed scales. Other columns get them with the encodings of version 0.6.0.
     pub allows_mixed_scales: bool,
 }

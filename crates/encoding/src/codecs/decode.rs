@@ -3,6 +3,7 @@
 use super::alp::{self, Float};
 use super::compress::{Method, decompress};
 use super::decimal::{MAX_SCALE, MIXED_SCALES, POWERS};
+use super::digits::DigitsDecoder;
 use super::fsst_decode::FsstDecoder;
 use super::integers::{self, IntegerScratch};
 use super::{alp_rd, dictionary, wide};
@@ -27,6 +28,7 @@ pub struct Decoder {
     integers: Vec<i64>,
     scratch: IntegerScratch,
     codes: Vec<u16>,
+    digits: DigitsDecoder,
     /// Made when the first text with symbols comes.
     fsst: Option<Box<FsstDecoder>>,
 }
@@ -45,7 +47,7 @@ impl Decoder {
     pub fn memory(&self) -> usize {
         let lists = self.integers.capacity() * 8 + self.codes.capacity() * 2;
         let fsst = self.fsst.as_ref().map_or(0, |fsst| fsst.memory());
-        self.payload.capacity() + lists + self.scratch.memory() + fsst
+        self.payload.capacity() + lists + self.scratch.memory() + self.digits.memory() + fsst
     }
 
     /// Decodes the stored bytes of a vector; `recycled` lends its memory. [`Vector::finish`] makes its values ready.
@@ -119,6 +121,7 @@ impl Decoder {
             Encoding::AlpRd => self.alp_rd(&job, vector),
             Encoding::Dictionary => self.dictionary(&job, vector),
             Encoding::Decimal => self.decimal(&job, vector),
+            Encoding::Digits => self.digits(&job, vector),
             Encoding::Fsst => self.fsst(&job, false, vector),
             Encoding::SeekableFsst => self.fsst(&job, true, vector),
         }
@@ -231,6 +234,13 @@ impl Decoder {
         cursor.finish()
     }
 
+    fn digits(&mut self, job: &Job<'_>, vector: &mut Vector) -> Result<()> {
+        if !matches!(job.physical, Physical::Varlena { .. }) {
+            return Err(misplaced());
+        }
+        self.digits.decode(Cursor::new(job.payload, WHAT), &mut self.scratch, vector)
+    }
+
     fn fsst(&mut self, job: &Job<'_>, has_checkpoints: bool, vector: &mut Vector) -> Result<()> {
         let Physical::Varlena { align } = job.physical else { return Err(misplaced()) };
         self.fsst.get_or_insert_default().decode(
@@ -267,6 +277,7 @@ fn reset(vector: &mut Vector, column: &ColumnType, entry: &VectorEntry) {
     vector.entries.clear();
     vector.nulls.clear();
     (vector.compressed, vector.is_moderate) = (false, false);
+    vector.row_words = None;
     if entry.encoding != Encoding::Decimal || vector.null_count == vector.rows {
         vector.decimals = None;
     }

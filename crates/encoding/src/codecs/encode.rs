@@ -8,7 +8,7 @@ use super::floats::FloatEncoder;
 use super::fsst::FsstEncoder;
 use super::integers::{self, IntegerScratch};
 use super::numbers::{each, load_integers};
-use super::wide;
+use super::{digits, wide};
 use crate::bytes::{align_up, reserve, with_capacity};
 use crate::decoded::values::{padding, skip_padding};
 use crate::summaries::sketch::Sketch;
@@ -108,7 +108,7 @@ pub(crate) struct VectorEncoder {
     fsst: FsstEncoder,
     /// The vector before compression.
     payload: Vec<u8>,
-    /// Prefers encodings from which single values can be read.
+    /// Allows the encodings of version 0.6.0, and prefers those from which single values can be read.
     pub is_seekable: bool,
     budget: SeekBudget,
 }
@@ -252,7 +252,7 @@ impl VectorEncoder {
             }
             (_, Order::Decimal) => match self.append_decimals(source)? {
                 Some(zone) => return Ok((Encoding::Decimal, Some(zone))),
-                None if habits.allows_mixed_scales => match self.append_mixed_decimals(source)? {
+                None if habits.allows_mixed_scales || self.is_seekable => match self.append_mixed_decimals(source)? {
                     Some(zone) => return Ok((Encoding::Decimal, Some(zone))),
                     None => None,
                 },
@@ -265,6 +265,12 @@ impl VectorEncoder {
             // Every value is one of those in the dictionary.
             let zone = zone_of(source, self.dictionary.firsts().iter().map(|row| *row as usize));
             return Ok((Encoding::Dictionary, zone));
+        }
+        if source.column.order == Order::Decimal
+            && self.is_seekable
+            && digits::encode(source, &mut self.integers, &mut self.scratch, &mut self.payload)?
+        {
+            return Ok((Encoding::Digits, zone_of(source, 0..source.rows)));
         }
         if encoding.is_none() {
             reserve(&mut self.payload, source.data.len())?;
@@ -284,7 +290,7 @@ impl VectorEncoder {
             Encoding::Integers => sketch.add_integers(&self.integers),
             Encoding::Decimal => {
                 if let [scale, unit, ..] = self.payload.get(align_up(source.nulls.len(), 8)..).unwrap_or_default() {
-                    sketch.add_decimals(&self.integers, *unit, *scale);
+                    sketch.add_decimals(&self.integers, *unit, *scale & !MIXED_SCALES);
                 }
             }
             Encoding::Dictionary => {

@@ -7,6 +7,7 @@ pub mod compress;
 pub mod decimal;
 pub mod decode;
 pub mod dictionary;
+pub mod digits;
 pub mod encode;
 pub mod exceptions;
 pub mod floats;

@@ -7,7 +7,7 @@ use super::decimal::{Decimal, MAX_RENDERED, MAX_SCALE, MIXED_SCALES, POWERS};
 use super::decode::{ill_formed, misplaced};
 use super::fsst_single::FsstReader;
 use super::integers::{self, IntegerScratch};
-use super::{alp, alp_rd, frame};
+use super::{alp, alp_rd, digits, frame};
 use crate::bytes::Cursor;
 use crate::decoded::values::next_value;
 use crate::decoded::vector::bitmap_len;
@@ -32,6 +32,7 @@ pub(crate) struct Row<'a> {
 pub struct ValueDecoder {
     scratch: IntegerScratch,
     number: [u8; MAX_RENDERED],
+    digits: [u8; digits::MAX_LEN],
     fsst: FsstReader,
 }
 
@@ -77,6 +78,9 @@ impl ValueDecoder {
             }
             (Encoding::AlpRd, Physical::Fixed { len: 8 }) => self.word(alp_rd::get(&mut cursor, count, index)?, 8),
             (Encoding::Decimal, Physical::Varlena { .. }) => self.decimal(cursor, row)?,
+            (Encoding::Digits, Physical::Varlena { .. }) => {
+                digits::get(cursor, row, &mut self.scratch, &mut self.digits)?
+            }
             (Encoding::Fsst | Encoding::SeekableFsst, Physical::Varlena { .. }) => {
                 self.fsst.value(cursor, row, entry.encoding == Encoding::SeekableFsst, &mut self.scratch)?
             }

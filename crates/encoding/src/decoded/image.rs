@@ -44,6 +44,7 @@ pub fn read(mut image: &[u8], physical: Physical, vector: &mut Vector) -> Option
     vector.data.prepare(data).ok()?.copy_from_slice(image.get(..data)?);
     (vector.physical, vector.rows, vector.null_count) = (physical, rows, null_count);
     vector.is_moderate = false;
+    vector.row_words = None;
     (vector.base, vector.compressed, vector.decimals) = (0, compressed != 0, None);
     Some(())
 }

@@ -51,6 +51,8 @@ pub struct Vector {
     /// Some value is one that PostgreSQL has compressed.
     pub(crate) compressed: bool,
     pub(crate) is_moderate: bool,
+    /// The words that each row takes, if the vector was stored by digit position.
+    pub(crate) row_words: Option<usize>,
     /// What numerics are made of, which [`Vector::finish`] does.
     pub(crate) decimals: Option<Box<Decimals>>,
 }
@@ -69,6 +71,7 @@ impl Default for Vector {
             entries: Vec::new(),
             compressed: false,
             is_moderate: false,
+            row_words: None,
             decimals: None,
         }
     }
@@ -215,6 +218,13 @@ impl Vector {
     /// The display scale of each of the [decimals](Self::decimals), if they differ.
     pub fn display_scales(&self) -> Option<&[u8]> {
         self.decimals.as_ref().map(|decimals| &decimals.shown[..]).filter(|shown| !shown.is_empty())
+    }
+
+    /// For numerics that were stored by digit position, the data as little-endian words, and the number of words per row.
+    /// The three highest bytes of a row's first word are its headers, and its other words hold the digits. Such numerics do not all fit [`Decimal`]s of one scale.
+    pub fn digit_words(&self) -> Option<(&[u64], usize)> {
+        let row_words = self.row_words?;
+        Some((bytemuck::try_cast_slice(self.data.as_slice()).ok()?, row_words))
     }
 
     /// Makes the values of some rows ready to be used. Until then [`Vector::get`] and its kin must not be asked for rows of a vector that was

@@ -35,10 +35,12 @@ pub enum Encoding {
     SeekableFsst,
     /// Plain varlenas that can be read and verified one by one (`wide.rs`).
     Wide,
+    /// Numerics by digit position (`digits.rs`).
+    Digits,
 }
 
 impl Encoding {
-    pub(crate) const ALL: [Encoding; 9] = [
+    pub(crate) const ALL: [Encoding; 10] = [
         Self::Plain,
         Self::Integers,
         Self::Alp,
@@ -48,6 +50,7 @@ impl Encoding {
         Self::Fsst,
         Self::SeekableFsst,
         Self::Wide,
+        Self::Digits,
     ];
 
     fn from_code(code: u8) -> Result<Self> {
@@ -67,6 +70,7 @@ impl Encoding {
             Self::Fsst => "fsst",
             Self::SeekableFsst => "seekable-fsst",
             Self::Wide => "wide",
+            Self::Digits => "digits",
         }
     }
 

@@ -148,7 +148,7 @@ impl StripeWriter {
         self
     }
 
-    /// Allows the encodings of version 0.6.0, from which single strings and wide values can be read.
+    /// Allows the encodings of version 0.6.0, from which single strings, wide values and any numerics can be read.
     pub fn with_seekable_encodings(mut self, is_allowed: bool) -> Self {
         self.workspace.encoder.is_seekable = is_allowed;
         self

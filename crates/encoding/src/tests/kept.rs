@@ -113,14 +113,30 @@ fn table(stripe: usize) -> Table {
     }
 }
 
-/// Strings and wide values, for the encodings of version 0.6.0.
+/// A quotient with 16 or 20 decimal places, or NaN.
+fn quotient(row: usize) -> Vec<u8> {
+    let mut words = vec![[0x8800, 0xaa7f][row % 2]];
+    words.extend((0..1 + row % 6).map(|digit| 1 + (noise(row * 8 + digit) % 9999) as u16));
+    let words = if row % 100 == 7 { vec![0xc000] } else { words };
+    varlena(&words.iter().flat_map(|word| word.to_le_bytes()).collect::<Vec<u8>>(), false)
+}
+
+/// A whole number, or one with two decimal places.
+fn price(row: usize) -> Vec<u8> {
+    if row.is_multiple_of(3) { varlena(&[0, 0x80, 1 + row as u8 % 200, 0], true) } else { numeric(100 + row as u64) }
+}
+
+/// Strings, wide values and numerics, for the encodings of version 0.6.0.
 fn seekable_table() -> Table {
     let wide = |row: usize| Vec::from_iter((0..300 + row % 7).map(|byte| noise(row + byte * ROWS) as u8));
+    let numerics = ColumnType::varlena(4, Order::Decimal);
     Table {
-        types: vec![ColumnType::varlena(4, Order::Bytes), ColumnType::varlena(8, Order::None)],
+        types: vec![ColumnType::varlena(4, Order::Bytes), ColumnType::varlena(8, Order::None), numerics, numerics],
         columns: vec![
             (0..ROWS).map(|row| (row % 10 > 0).then(|| varlena(words(row).as_bytes(), row % 50 == 1))).collect(),
             (0..ROWS).map(|row| (row % 40 == 3).then(|| varlena(&wide(row), true))).collect(),
+            (0..ROWS).map(|row| (row % 11 > 0).then(|| quotient(row))).collect(),
+            (0..ROWS).map(|row| (row % 7 > 0).then(|| price(row))).collect(),
         ],
         numbers: (0..ROWS as u64).collect(),
     }

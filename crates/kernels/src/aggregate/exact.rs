@@ -171,21 +171,26 @@ impl Sums {
     ) -> Result<Selection, OutOfMemory> {
         let Some(numerics) = StoredNumerics::read(column, rows) else { return Ok(*rows) };
         let (numerics, scale) = numerics.decode_aligned();
-        if let Members::One(group) = members {
-            let readable = rows.and(&StoredNumerics::readable(&numerics.lower));
-            if let Some(shown) = readable.iter().map(|row| numerics.display_scale(row)).max() {
+        let readable = rows.and(&StoredNumerics::readable(&numerics.lower));
+        let mut remaining = rows.and_not(&readable);
+        match members {
+            Members::One(group) => {
+                let Some(shown) = readable.iter().map(|row| numerics.display_scale(row)).max() else {
+                    return Ok(remaining);
+                };
                 let [upper, lower] =
                     [&numerics.upper, &numerics.lower].map(|half| total(Operand::Each(half), &readable));
                 self.put(group, ScaledNumerics::combine(upper, lower), scale, shown, readable.count() as u64, server)?;
             }
-            return Ok(rows.and_not(&readable));
-        }
-        let sums = self.sums.widened()?;
-        let mut remaining = Selection::none();
-        for row in rows.iter() {
-            match numerics.integer(row) {
-                Some(value) if sums[members.of(row) as usize].add(value, scale, numerics.display_scale(row), 1) => {}
-                _ => remaining.insert(row),
+            Members::Each(groups) | Members::Runs(groups, _) => {
+                let sums = self.sums.widened()?;
+                let (upper, lower) = (numerics.upper.as_slice(), numerics.lower.as_slice());
+                for row in readable.iter() {
+                    let value = ScaledNumerics::combine(upper[row].into(), lower[row].into());
+                    if !sums[groups[row] as usize].add(value, scale, numerics.display_scale(row), 1) {
+                        remaining.insert(row);
+                    }
+                }
             }
         }
         Ok(remaining)

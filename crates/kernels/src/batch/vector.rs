@@ -28,6 +28,7 @@ pub fn column_of(vector: Rc<Vector>, kind: Kind) -> Option<Column> {
             Some((integers, scale, unit)) => {
                 Values::Decimals(Decimals::new(each(integers, |integer| integer.wrapping_mul(unit)), scale))
             }
+            None if vector.digit_words().is_some() => Values::Bytes(bytes(vector, Physical::Varlena { align: 4 })?),
             None => {
                 let bytes = bytes(vector, Physical::Varlena { align: 4 })?;
                 Decimals::parse(&bytes, &Selection::first(rows).and_not(&nulls))

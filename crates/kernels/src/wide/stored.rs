@@ -2,7 +2,7 @@
 //! scalar loop only copies their first bytes into arrays, and SIMD loops without branches interpret those.
 
 use super::{POWERS, Wide};
-use crate::batch::{Column, Comparison, MAX_ROWS, Operand, compare_words};
+use crate::batch::{Bytes, Column, Comparison, MAX_ROWS, Memory, Operand, compare_words};
 use orochi_encoding::{Selection, varlena_content};
 use orochi_simd::{collect, kernel};
 
@@ -69,9 +69,13 @@ impl StoredNumerics {
     pub fn read(column: &Column, rows: &Selection) -> Option<Self> {
         let bytes = column.bytes()?;
         let len = rows.before(MAX_ROWS).map_or(0, |last| last + 1);
+        let is_dense = bytes.codes.is_none() && !column.same && rows.count() * 2 > len;
+        if is_dense && let Some(numerics) = Self::from_digit_words(bytes, len) {
+            return Some(numerics);
+        }
         let data = bytes.memory.as_slice();
         let (mut heads, mut first, mut second) = (vec![0; len], vec![0; len], vec![0; len]);
-        if bytes.codes.is_none() && !column.same && rows.count() * 2 > len {
+        if is_dense {
             let outputs = heads.iter_mut().zip(&mut first).zip(&mut second);
             for (start, ((head, first), second)) in bytes.starts.iter().zip(outputs) {
                 (*head, *first, *second) = words_at(data, *start);
@@ -82,6 +86,23 @@ impl StoredNumerics {
                 (heads[row], first[row], second[row]) = words_at(data, start);
             }
         }
+        Some(Self { heads, digits: [first, second] })
+    }
+
+    /// The first `len` numerics of a vector that was stored by digit position, unless its rows have been rearranged.
+    fn from_digit_words(bytes: &Bytes, len: usize) -> Option<Self> {
+        let Memory::Vector(vector) = &*bytes.memory else { return None };
+        let (words, row_words) = vector.digit_words()?;
+        if bytes.starts.get(..len)? != vector.starts().get(..len)? {
+            return None;
+        }
+        let words = words.get(..len * row_words)?;
+        let (heads, first, second) = match row_words {
+            2 => deinterleave(words.as_chunks::<2>().0),
+            3 => deinterleave(words.as_chunks::<3>().0),
+            4 => deinterleave(words.as_chunks::<4>().0),
+            _ => return None,
+        };
         Some(Self { heads, digits: [first, second] })
     }
 
@@ -111,6 +132,17 @@ impl StoredNumerics {
         let Self { heads, digits: [mut upper, mut lower] } = self;
         convert(&heads, &mut upper, &mut lower, min_fraction_digits);
         ScaledNumerics { heads, upper, lower }
+    }
+}
+
+kernel! {
+    /// The heads, the first four digits and the next four, from rows of [`Vector::digit_words`](orochi_encoding::Vector::digit_words).
+    fn deinterleave<R: AsRef<[u64]>>(rows: &[R]) -> (Vec<i64>, Vec<i64>, Vec<i64>) {
+        let word = |row: &R, index: usize| row.as_ref().get(index).map_or(0, |word| u64::from_le(*word));
+        let heads = collect(rows.iter().map(|row| (word(row, 0) >> 40) as i64));
+        let first = collect(rows.iter().map(|row| word(row, 1) as i64));
+        let second = collect(rows.iter().map(|row| word(row, 2) as i64));
+        (heads, first, second)
     }
 }
 

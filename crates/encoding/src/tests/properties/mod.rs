@@ -25,6 +25,7 @@ mod block_compression;
 mod decimals;
 mod delete_bitmaps;
 mod dictionaries;
+mod digits;
 mod floats;
 mod integers;
 mod malformed;

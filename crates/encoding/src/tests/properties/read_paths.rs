@@ -52,6 +52,7 @@ impl Reader {
         predicates.check_narrow(&vector, &Selection::first(input.len()));
         assert!(vector.lies_within(column.order, entry.zone));
         assert_eq!(vector.decimals().is_some(), entry.encoding == Encoding::Decimal);
+        assert_eq!(vector.digit_words().is_some(), entry.encoding == Encoding::Digits);
         check_whole(&vector, &expected);
         assert!(read_singly(stripe, &column, entry).unwrap() == expected, "{entry:?}");
         let decoded = (0..input.len()).map(|row| vector.get(row).map(<[u8]>::to_vec)).collect();
@@ -109,7 +110,9 @@ fn check_whole(vector: &Vector, expected: &Values) {
         };
         assert_eq!(is_null, value.is_none());
         if let (Some((integers, scale, unit)), Some(value)) = (vector.decimals(), value) {
-            assert_eq!(numerics::numeric((integers[row] * unit).into(), scale), *value, "row {row}");
+            let shown = vector.display_scales().map_or(scale, |scales| scales[row]);
+            let integer = integers[row] * unit / 10i64.pow((scale - shown).into());
+            assert_eq!(numerics::numeric(integer.into(), shown), *value, "row {row}");
         }
     }
     let is_fixed = matches!(vector.physical(), Physical::Fixed { .. });

@@ -45,17 +45,28 @@ pub fn check_column(
 ) -> Vec<Stored> {
     let (stored, mut decoded) = check_stripe(random, column, values, vector_rows, compression);
     if matches!(column.physical, Physical::Varlena { .. }) {
-        let (seekable, _) = check_written(random, column, values, vector_rows, |table, limits| {
-            write_seekable(table, compression, limits)
-        });
-        let is_new = |stored: &&Stored| stored.entry.encoding == Encoding::SeekableFsst;
-        seekable.iter().filter(is_new).take(1).for_each(|stored| malformed::check_damage(random, column, stored));
+        check_seekable(random, column, values, vector_rows, compression);
     }
     decoded.retain(|_| !random.one_in(10));
     if !decoded.is_empty() {
         let vector_rows = decoded.len().div_ceil(random.pick(&[1, 2, MAX_VECTORS_WITHOUT + 2]));
         check_stripe(random, column, &decoded, vector_rows.min(MAX_VECTOR_ROWS), random.pick(&COMPRESSIONS));
     }
+    stored
+}
+
+/// Checks a column with the encodings of version 0.6.0.
+pub fn check_seekable(
+    random: &Random,
+    column: ColumnType,
+    values: &Values,
+    vector_rows: usize,
+    compression: Compression,
+) -> Vec<Stored> {
+    let (stored, _) =
+        check_written(random, column, values, vector_rows, |table, limits| write_seekable(table, compression, limits));
+    let is_new = |stored: &&Stored| matches!(stored.entry.encoding, Encoding::SeekableFsst | Encoding::Digits);
+    stored.iter().filter(is_new).take(1).for_each(|stored| malformed::check_damage(random, column, stored));
     stored
 }
 
