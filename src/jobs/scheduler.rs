@@ -29,8 +29,10 @@ fn run(_context: &JobContext) -> Result<JobReport, JobError> {
         server::transaction(|| spi::rows(END_REPLAYED_RUNS, &[], |_| Some(())));
     }
     let mut started = 0;
-    let next =
-        || spi::first("SELECT run, owner FROM orochi_internal.schedule()", &[], |row| row.get(1).zip(row.get(2)));
+    let next = || {
+        let query = spi::prepared("SELECT run, owner FROM orochi_internal.schedule()", &[]);
+        spi::first(query, &[], |row| row.get(1).zip(row.get(2)))
+    };
     while let Some((run, owner)) = server::transaction(next) {
         if !process::start(run, owner) {
             server::transaction(|| {

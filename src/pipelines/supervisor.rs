@@ -31,14 +31,13 @@ fn run(_context: &JobContext) -> Result<JobReport, JobError> {
     let mut started = 0;
     let next = || {
         let orphans = "SELECT pipeline_id FROM orochi_internal.pipeline WHERE pg_table_is_visible(target) IS NULL";
-        if spi::one::<i64>(orphans, &[]).is_some() {
+        if spi::one::<i64>(spi::prepared(orphans, &[]), &[]).is_some() {
             let delete =
                 format!("DELETE FROM orochi_internal.pipeline WHERE pipeline_id IN ({orphans} FOR UPDATE SKIP LOCKED)");
             owners::cascade("drop_pipeline", &delete, &[], json!({"cause": "target dropped"}));
         }
-        spi::first("SELECT pipeline, role FROM orochi_internal.pipeline_to_start()", &[], |row| {
-            row.get(1).zip(row.get(2))
-        })
+        let query = spi::prepared("SELECT pipeline, role FROM orochi_internal.pipeline_to_start()", &[]);
+        spi::first(query, &[], |row| row.get(1).zip(row.get(2)))
     };
     while let Some((pipeline, owner)) = server::transaction(next) {
         if !process::start(pipeline, owner) {

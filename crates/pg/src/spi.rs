@@ -5,10 +5,13 @@
 //!
 //! Result types must own their data, because SPI's memory is freed before a function returns.
 
+use crate::catalog::BuiltinType;
 use crate::error::OrochiError;
 use pgrx::datum::DatumWithOid;
 use pgrx::spi::{OwnedPreparedStatement, Query, SpiError, SpiHeapTupleData, SpiResult};
 use pgrx::{FromDatum, IntoDatum, PgOid, Spi};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 pub use pgrx::spi::{quote_identifier, quote_literal};
 
@@ -45,17 +48,21 @@ pub fn rows<T>(
 }
 
 /// The values of the first column that are not NULL.
-pub fn column<T: FromDatum + IntoDatum>(query: &str, arguments: &[DatumWithOid]) -> Vec<T> {
+pub fn column<T: FromDatum + IntoDatum>(query: impl for<'a> Query<'a>, arguments: &[DatumWithOid]) -> Vec<T> {
     rows(query, arguments, |row| row.get(1))
 }
 
 /// Reads only the first row.
-pub fn first<T>(query: &str, arguments: &[DatumWithOid], read: impl FnOnce(&Row) -> Option<T>) -> Option<T> {
+pub fn first<T>(
+    query: impl for<'a> Query<'a>,
+    arguments: &[DatumWithOid],
+    read: impl FnOnce(&Row) -> Option<T>,
+) -> Option<T> {
     Spi::connect(|client| read(&Row(checked(client.select(query, Some(1), arguments)).next()?)))
 }
 
 /// The first value of the first row; `None` if it is NULL or there is no row.
-pub fn one<T: FromDatum + IntoDatum>(query: &str, arguments: &[DatumWithOid]) -> Option<T> {
+pub fn one<T: FromDatum + IntoDatum>(query: impl for<'a> Query<'a>, arguments: &[DatumWithOid]) -> Option<T> {
     first(query, arguments, |row| row.get(1))
 }
 
@@ -92,9 +99,18 @@ pub fn run_with(statement: &str, arguments: &[DatumWithOid]) {
     execute(statement, arguments);
 }
 
-/// Prepares a query for [`rows`], for the rest of the session.
-pub fn prepare(query: &str, types: &[PgOid]) -> &'static OwnedPreparedStatement {
-    Box::leak(Box::new(Spi::connect(|client| checked(client.prepare(query, types)).keep())))
+/// A query that is prepared once in a session, for those that run often or take long to plan. Its parameters must always have the same types.
+pub fn prepared(query: &'static str, types: &[BuiltinType]) -> &'static OwnedPreparedStatement {
+    thread_local! {
+        static PREPARED: RefCell<BTreeMap<&'static str, &'static OwnedPreparedStatement>> = const { RefCell::new(BTreeMap::new()) };
+    }
+    if let Some(known) = PREPARED.with_borrow(|all| all.get(query).copied()) {
+        return known;
+    }
+    let types = Vec::from_iter(types.iter().map(|parameter| PgOid::from(parameter.oid())));
+    let statement = Box::leak(Box::new(Spi::connect(|client| checked(client.prepare(query, &types)).keep())));
+    PREPARED.with_borrow_mut(|all| all.insert(query, statement));
+    statement
 }
 
 /// A cursor. It is closed by the first empty fetch, or at the end of the transaction.

@@ -8,6 +8,7 @@ use super::{decision, name, stamps, supervisor};
 use crate::cluster::metadata::map::{self, ClusterMap, NodeId};
 use crate::cluster::transport::{self, credentials, failover, node_query, standby};
 use crate::monitor::counters::{self, Counter};
+use crate::pg::catalog::BuiltinType;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::server::{self, database, top_level, worker};
 use crate::pg::session_state::Scoped;
@@ -90,7 +91,10 @@ pub fn resolve_all(attempt: impl Fn(&dyn Fn() -> Option<Outcome>) -> Option<Opti
     let Ok(Some(map)) = map::current() else { return 0 };
     let names = server::transaction(|| {
         let orphans: Vec<_> = commit_order::orphans().into_iter().map(|xid| xid.to_u32().to_string()).collect();
-        node_query::run_here(PREPARED, &[&OVERDUE.as_secs().to_string(), &orphans.join(",")])
+        let arguments = [OVERDUE.as_secs().to_string().into(), orphans.join(",").into()];
+        server::with_system_names(|| {
+            spi::column::<String>(spi::prepared(PREPARED, &[BuiltinType::Text; 2]), &arguments)
+        })
     });
     let (mut unreachable, mut ended) = (Vec::new(), 0);
     for name in names {
@@ -148,7 +152,8 @@ fn end(name: &str, Outcome { is_committed, timestamp }: Outcome) -> bool {
 fn delete_applied(context: &JobContext, map: &ClusterMap) -> u64 {
     let decided = server::transaction(|| {
         configure_transaction();
-        spi::rows(DECIDED, &[BATCH.into()], |row| Some((row.get::<String>(1)?, row.get::<i32>(2))))
+        let query = spi::prepared(DECIDED, &[BuiltinType::Int8]);
+        spi::rows(query, &[BATCH.into()], |row| Some((row.get::<String>(1)?, row.get::<i32>(2))))
     });
     let mut waiting: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     let mut names = Vec::new();

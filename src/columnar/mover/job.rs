@@ -162,7 +162,7 @@ fn tables() -> Vec<Table> {
                  + pg_stat_get_vacuum_count(c.reltoastrelid) + pg_stat_get_autovacuum_count(c.reltoastrelid), c.relname::text \
                  FROM pg_catalog.pg_class c JOIN pg_catalog.pg_am a ON a.oid = c.relam \
                  WHERE a.amname = 'columnar' AND c.relkind IN ('r', 'm') AND c.relpersistence <> 't'";
-    spi::rows(query, &[], |row| {
+    spi::rows(spi::prepared(query, &[]), &[], |row| {
         let writes: i64 = row.value(2);
         Some(Table { oid: row.value(1), writes, changes: writes + row.value::<i64>(3), name: row.value(4) })
     })

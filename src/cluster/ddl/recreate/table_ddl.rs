@@ -7,16 +7,10 @@ use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
 use crate::pg::{LockMode, OpenRel, server, spi};
 use pgrx::prelude::*;
-use std::cell::Cell;
 use std::ffi::CString;
 
 /// Describes the table that `$1` is; `$2` follows the columns in CREATE TABLE.
 const STATEMENTS: &str = include_str!("table_ddl.sql");
-
-thread_local! {
-    /// Planning [`STATEMENTS`] takes much longer than running it, and DROP ... CASCADE runs it for every table.
-    static PLAN: Cell<Option<&'static pgrx::spi::OwnedPreparedStatement>> = const { Cell::new(None) };
-}
 
 /// The step that creates owned sequences. Other nodes get them from [`crate::cluster::sequences::ddl`], since tables may share them.
 const SEQUENCES: i32 = -1;
@@ -92,9 +86,8 @@ fn script(table: Oid, statements: Vec<(i32, String)>) -> String {
 /// The statements, each with its step.
 fn statements(table: Oid, clauses: &str) -> Vec<(i32, String)> {
     let read = || {
-        let types = [BuiltinType::Oid.oid().into(), BuiltinType::Text.oid().into()];
-        let plan = PLAN.get().unwrap_or_else(|| spi::prepare(STATEMENTS, &types));
-        PLAN.set(Some(plan));
+        // Planning it takes much longer than running it, and DROP ... CASCADE runs it for every table.
+        let plan = spi::prepared(STATEMENTS, &[BuiltinType::Oid, BuiltinType::Text]);
         spi::rows(plan, &[table.into(), clauses.into()], |row| Some((row.value(1), row.value(2))))
     };
     server::with_portable_settings(|| server::with_setting(c"plan_cache_mode", Some(c"force_generic_plan"), read))

@@ -61,7 +61,8 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
     context.attempt("detecting deadlocks on node connections", budget::end_deadlocks);
     // A victim waits for another node or for a local lock.
     let has_waiters = || {
-        !database::is_other_than(&map.database) && (waits::has_stalled() || spi::one::<bool>(WAITS, &[]) == Some(true))
+        !database::is_other_than(&map.database)
+            && (waits::has_stalled() || spi::one::<bool>(spi::prepared(WAITS, &[]), &[]) == Some(true))
     };
     if !server::transaction(has_waiters) {
         SUSPECTS.take();
