@@ -3,7 +3,7 @@
 //! - [`client`]: libpq connections, which mirrors use too.
 //! - Statements that a coordinator has [`deparsed`]: their [`analysis`], [`privileges`] and [`rules`], and their [`prepared`] plans, which are
 //!   [`hidden`] from users. [`text_query`] and [`nested_query`] execute them, in [`inherited`] state.
-//! - [`listing`]: what `pg_publication_tables` shows.
+//! - [`listing`]: what `pg_publication_tables` shows. [`plan_map`]: what has been decoded from cached plans.
 
 pub mod analysis;
 pub mod client;
@@ -12,6 +12,7 @@ pub(super) mod hidden;
 pub mod inherited;
 pub mod listing;
 pub(super) mod nested_query;
+pub(super) mod plan_map;
 pub(super) mod prepared;
 pub mod privileges;
 pub mod rules;

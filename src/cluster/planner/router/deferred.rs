@@ -9,6 +9,7 @@ use super::route::{Contents, Destination, Route, Span};
 use crate::cluster::load::key::KeyValues;
 use crate::cluster::metadata::shard_pruning::KeyFilter;
 use crate::cluster::planner::shippable::speculation;
+use crate::cluster::sys::plan_map::PlanMap;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::substatement::with_value;
 use crate::pg::memory::{Context, ScratchContext};
@@ -16,8 +17,7 @@ use crate::pg::node::plan_notes::{self, Note};
 use crate::pg::node::{EntryKind, NodeList, NodeRef, Ref, construct, copy_with, field, items, make, nodes, set};
 use crate::pg::pg_sys::{self, MemoryContext, ParamListInfo, PlanInvalItem, PlannedStmt, Query, QueryDesc};
 use pgrx::pg_guard;
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::ffi::c_char;
 use std::ptr::null_mut;
 use std::rc::Rc;
@@ -37,16 +37,7 @@ struct Statement {
 }
 
 thread_local! {
-    /// By the address of the placeholder.
-    static STATEMENTS: RefCell<BTreeMap<*mut PlannedStmt, Rc<Statement>>> = const { RefCell::new(BTreeMap::new()) };
-}
-
-struct Registration(*mut PlannedStmt);
-
-impl Drop for Registration {
-    fn drop(&mut self) {
-        STATEMENTS.with_borrow_mut(|all| all.remove(&self.0));
-    }
+    static STATEMENTS: PlanMap<Statement> = const { PlanMap::new() };
 }
 
 // PRIVATE: [planner] Returns a placeholder plan that is never executed, and carries its query in an unused range table
@@ -94,16 +85,12 @@ pub fn is_placeholder(plan: Ref<PlannedStmt>) -> bool {
 
 impl Statement {
     fn of(placeholder: Ref<PlannedStmt>) -> Rc<Self> {
-        STATEMENTS.with_borrow(|all| all.get(&placeholder.raw()).cloned()).unwrap_or_else(|| {
-            // SAFETY: a plan is a palloc'd node.
-            let memory = unsafe { Context::containing(placeholder) };
-            let decoded = memory.run(|| Self::decode(placeholder, memory));
-            let statement =
-                Rc::new(decoded.unwrap_or_else(|| OrochiError::Internal("malformed router plan".into()).raise()));
-            memory.own(Registration(placeholder.raw()));
-            STATEMENTS.with_borrow_mut(|all| all.insert(placeholder.raw(), statement.clone()));
-            statement
-        })
+        let decode = |memory| {
+            Self::decode(placeholder, memory)
+                .unwrap_or_else(|| OrochiError::Internal("malformed router plan".into()).raise())
+        };
+        // SAFETY: a plan is a palloc'd node, which PostgreSQL frees with its context.
+        unsafe { PlanMap::get(&STATEMENTS, placeholder, decode) }
     }
 
     fn decode(placeholder: Ref<PlannedStmt>, memory: Context) -> Option<Self> {

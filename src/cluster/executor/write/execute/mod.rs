@@ -18,12 +18,13 @@ mod subquery;
 use super::row_store::RowStore;
 use super::scope::Scope;
 use super::write_plan::WritePlan;
+use crate::cluster::sys::plan_map::PlanMap;
 use crate::cluster::transaction::snapshot;
 use crate::execution::custom_node::{self};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode, Explain};
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeList, NodeRef, set};
+use crate::pg::node::{NodeList, NodeRef, Ref, set};
 use crate::pg::pg_sys::{self, CustomScan, CustomScanState, EState, TupleTableSlot};
 use crate::pg::transaction::ids::Cid;
 use pgrx::pg_guard;
@@ -34,8 +35,12 @@ use std::rc::Rc;
 
 custom_node::row_node!(c"ClusterWrite", State, ReScanCustomScan: rescan, ExplainCustomScan: explain);
 
+thread_local! {
+    static PLANS: PlanMap<WritePlan> = const { PlanMap::new() };
+}
+
 pub struct State {
-    plan: WritePlan,
+    plan: Rc<WritePlan>,
     /// `None` once the write has started.
     scope: Option<Rc<Scope>>,
     cte_scans: Vec<ExecNode>,
@@ -45,9 +50,10 @@ pub struct State {
 
 #[pg_guard]
 unsafe extern "C-unwind" fn create(plan: *mut CustomScan) -> *mut pg_sys::Node {
-    // SAFETY: the executor creates nodes in the query's memory context, and the plan outlives them.
+    // SAFETY: the executor creates nodes in the query's memory context, and the plan, a palloc'd node, outlives them.
     unsafe {
-        let plan = WritePlan::decode(NodeList::new((*plan).custom_private)).or_raise();
+        let decode = |_| WritePlan::decode(NodeList::new((*plan).custom_private)).or_raise();
+        let plan = PlanMap::get(&PLANS, Ref::of(plan), decode);
         let state = State { plan, scope: None, cte_scans: Vec::new(), returned: None };
         custom_node::create(&raw const EXEC_METHODS.0, Some(state)).cast()
     }
