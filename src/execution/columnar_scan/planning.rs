@@ -312,7 +312,7 @@ pub(super) fn is_seqscan(path: Ref<Path>) -> bool {
 }
 
 /// What a scan costs a new process beyond `parallel_setup_cost`. It loads the code of the operators, reads the table's metadata, and maps
-/// each buffer and later unmaps it, which takes about as long as starting it. Partitions are exempt, since each would be charged in full.
+/// each buffer and later unmaps it, which takes about as long as starting it. Members of an Append are exempt, since each would be charged in full.
 fn worker_cost(root: Planner, rel: PlannerRel) -> f64 {
     if root.append_ancestors(rel).next().is_some() { 0.0 } else { costs::parallel_setup_cost() }
 }

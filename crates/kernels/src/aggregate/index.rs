@@ -66,7 +66,7 @@ impl Direct {
         if null {
             return self.null;
         }
-        self.groups.get(word.wrapping_sub(self.low) as usize).copied().unwrap_or(UNKNOWN)
+        self.lookup()(word)
     }
 
     /// [`Self::get`] for words that are not NULL, without reloading the fields in a loop.
