@@ -2,7 +2,7 @@
 //!
 //! - [`custom_node`], [`batch_node`], [`batch_path`]: shared node code, the batch interface, and its planner paths.
 //! - [`callbacks`], [`custom_path`]: turn PostgreSQL's callbacks into safe methods. [`contexts`], [`slot_rows`]: memory and row output.
-//! - [`batch_source`], [`append_input`]: batch input. [`batch_output`]: the filter and projection above it. [`batch_insert`]: batch output into tables. [`explain_fallback`]: reasons for falling back to rows.
+//! - [`batch_source`], [`append_input`]: batch input. [`batch_output`]: the filter and projection above it. [`batch_sink`]: batch output into tables and to the client. [`explain_fallback`]: reasons for falling back to rows.
 //! - [`columnar_scan`], [`packed_scan`], [`vector_join`], [`vector_aggregate`], [`vector_sort`], [`vector_top_n`], [`vector_window`]: the executor nodes.
 //! - [`expression`]: vectorized expressions. The other kernels and data structures are in [`orochi_kernels`].
 //! - [`shared_state`], [`records`]: parallel coordination and spill files.
@@ -12,10 +12,10 @@
 
 mod append_input;
 mod batch_bytes;
-pub mod batch_insert;
 pub mod batch_node;
 pub mod batch_output;
 pub mod batch_path;
+pub mod batch_sink;
 mod batch_source;
 mod batch_store;
 pub mod callbacks;

@@ -9,6 +9,7 @@ use crate::cluster::transaction::snapshot::release;
 use crate::cluster::{self, participant};
 use crate::columnar::btree::known_readers;
 use crate::columnar::write::write_buffer;
+use crate::execution::batch_sink;
 use crate::hypertable::{continuous, guard, stale_plans};
 use crate::pg::compat;
 use crate::pg::executor::ExecNode;
@@ -114,9 +115,9 @@ pub unsafe extern "C-unwind" fn executor_start(query: *mut QueryDesc, flags: i32
             reserve::require();
             write::cursors::watch(query);
         }
-        if execution::batch_insert::may_concern(Ref::of(query)) && flags & EXEC_FLAG_EXPLAIN_ONLY as i32 == 0 {
+        if batch_sink::insert::may_concern(Ref::of(query)) && flags & EXEC_FLAG_EXPLAIN_ONLY as i32 == 0 {
             reserve::require();
-            execution::batch_insert::attach(query);
+            batch_sink::insert::attach(query);
         }
         if guard::begun() {
             guard::bind(query);
@@ -158,6 +159,12 @@ pub unsafe extern "C-unwind" fn executor_run(
     let next = PREVIOUS.get().and_then(|p| p.executor_run).unwrap_or(unguarded::standard_ExecutorRun);
     // SAFETY: ExecutorRun passes a started query, and `next` gets the arguments unchanged. This frame owns nothing.
     unsafe {
+        let runs_to_end = count == 0 && direction == ScanDirection::ForwardScanDirection;
+        // A participant sends its rows in other output styles than those of its settings.
+        if runs_to_end && batch_sink::client::may_concern(Ref::of(query)) && !participant::is_active() {
+            reserve::require();
+            batch_sink::client::attach(query);
+        }
         let measurement = if query_counters::is_active() { tracking::before_run(Ref::of(query)) } else { None };
         #[cfg(feature = "pg18")]
         run_stage(query, move || next(query, direction, count));

@@ -34,7 +34,7 @@ use crate::pg::memory::stack;
 pub use bins::{is_date_bin, length as interval_length};
 use call::Call;
 pub use compile::{Compiler, is_native_comparison};
-pub use datums::{Datums, Gatherer, VARLENA, kind_of, kinds_of, too_large};
+pub use datums::{Datums, Gatherer, VARLENA, base_type, kind_of, kinds_of, too_large};
 use function::Function;
 use kernels::numerics::{summands, unpacked};
 use logic::Connective;

@@ -22,7 +22,7 @@ pub use contents::Contents;
 pub use decimals::{Exact, combine_decimals, rescaled};
 pub use floats::{FloatOp, double, double_word, float_arithmetic, float4, float4_word};
 pub use integers::{IntegerOp, each, integer_arithmetic, multiples_below, overwrite};
-pub use number_texts::{NumberFormat, NumberTexts};
+pub use number_texts::{NumberFormat, NumberTexts, decimal_text};
 pub use orochi_encoding::same_bytes;
 pub use take::{append_selected, taken};
 pub use vector::column_of;

@@ -61,7 +61,7 @@ impl NumberTexts {
 
     #[inline(never)]
     pub(super) fn bytes(&self) -> &[u8] {
-        let write = if self.format == NumberFormat::Text { text } else { jsonb };
+        let write = if self.format == NumberFormat::Text { decimal_text } else { jsonb };
         let write_all = || {
             let mut all = vec![write(Decimal { value: 0, scale: 0 }); self.numbers.integers.len()];
             self.used.iter().for_each(|entry| all[entry] = write(self.numbers.decimal(entry)));
@@ -71,7 +71,9 @@ impl NumberTexts {
     }
 }
 
-fn text(Decimal { value, scale }: Decimal) -> [u8; STRIDE] {
+/// What `numeric_out` prints for a [small](Decimal::is_small) decimal, as a string with a one-byte header.
+#[inline]
+pub fn decimal_text(Decimal { value, scale }: Decimal) -> [u8; STRIDE] {
     let (mut out, mut rest, scale) = ([0; STRIDE], value.unsigned_abs(), usize::from(scale));
     let digits = (rest.max(1).ilog10() as usize).max(scale) + 1;
     let mut end = 1 + usize::from(value < 0) + digits + usize::from(scale > 0);

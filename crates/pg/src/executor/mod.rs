@@ -2,6 +2,7 @@
 
 pub mod aggregate_context;
 mod append;
+pub mod client_rows;
 mod descriptor;
 mod evaluation;
 mod exec_node;
