@@ -5,6 +5,7 @@ use crate::pg::pg_sys::Datum;
 use crate::pg::types::numeric_value::Numeric;
 use orochi_encoding::NumericParts;
 use orochi_kernels::aggregate::VarianceSums;
+use orochi_kernels::wide::{MAX_SCALE, Wide};
 
 /// Bits of a numeric's header that only NaN and infinities have.
 const SPECIAL: u16 = 0xc000;
@@ -21,6 +22,11 @@ pub fn numeric(spread: &VarianceSums) -> Datum {
         return copied(&nan);
     }
     let fraction = spread.fraction();
+    if let Some(result) = fraction.as_ref().and_then(|fraction| within_128_bits(fraction, spread.root)) {
+        let mut image = [0; 16];
+        result.render(&mut image);
+        return copied(bytemuck::cast_slice(&image));
+    }
     let images = fraction.as_ref().map_or([&spread.sum, &spread.squares], <[_; 2]>::each_ref);
     // SAFETY: the kernel has rendered the sums and the fraction as numerics.
     let operands = images.map(|image| unsafe { Numeric::from_image(image) });
@@ -47,4 +53,13 @@ pub fn numeric(spread: &VarianceSums) -> Datum {
     // A root of k units in the last place is at least 1 / (8k + 6) units from a tie. With more guard digits than k has, rounding twice is exact.
     let guard_digits = (2 * (i32::from(weight) + 1) + digits).max(0) + 2;
     variance.round(digits + guard_digits).sqrt().round(digits).datum()
+}
+
+/// The variance or its root, if no step needs PostgreSQL's arithmetic.
+fn within_128_bits([numerator, denominator]: &[Vec<u8>; 2], is_root: bool) -> Option<Wide> {
+    let variance = Wide::parse(numerator)?.divide(Wide::parse(denominator)?)?;
+    if variance.scale > MAX_SCALE {
+        return None;
+    }
+    if is_root { variance.sqrt_at(variance.scale) } else { Some(variance) }
 }

@@ -9,8 +9,13 @@ impl Wide {
     /// `None` for a negative value, or a result of more than 25 digits.
     #[inline]
     pub fn sqrt(self) -> Option<Self> {
+        self.sqrt_at((QUOTIENT_DIGITS - (2 * self.weight()? + 1)).max(self.scale))
+    }
+
+    /// The same, rounded to a scale that is at least the value's.
+    #[inline]
+    pub fn sqrt_at(self, scale: i32) -> Option<Self> {
         let value = u128::try_from(self.value).ok()?;
-        let scale = (QUOTIENT_DIGITS - (2 * self.weight()? + 1)).max(self.scale);
         if value == 0 {
             return Some(Self { value: 0, scale });
         }
