@@ -9,7 +9,7 @@ import pytest
 from harness import settings
 from harness.damage import PAGE
 from harness.health import findings
-from harness.session import ok, perform
+from harness.session import ok, perform, vacuum
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar storage")
 HEAP_PAGE_ROWS = 291
@@ -105,7 +105,10 @@ def test_large_stripe_survives_a_lost_page(server, damage):
 def test_lost_descriptor_stays_visible(server):
     """Also when its page is reused, and after a REINDEX."""
     server.psql("""CREATE TABLE t (id int, word text) USING columnar; SET orochi.row_store_rows = 0;
-        INSERT INTO t SELECT i, md5(i::text) FROM generate_series(1, 3000) i; VACUUM FREEZE t""")
+        INSERT INTO t SELECT i, md5(i::text) FROM generate_series(1, 3000) i""")
+    # The copy has a later relfrozenxid, so no row may stay unfrozen.
+    with contextlib.closing(server.connect()) as session:
+        vacuum(session, "FREEZE t")
     name, = damaged_copies(server, pages_with(server, "chunk_seq >= 0"), "zeroed")
     with contextlib.closing(server.connect()) as session:
         (storage,), = ok(session, f"SELECT reltoastrelid::regclass FROM pg_class WHERE relname = '{name}'")
