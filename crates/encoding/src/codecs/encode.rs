@@ -189,6 +189,10 @@ impl VectorEncoder {
             // Setting up ZSTD's tables takes longer than decoding a small vector. It must save a bit per row, or half.
             saving = saving.max((source.rows / 8).min(len / 2));
         }
+        if encoding == Encoding::Digits {
+            // Their many lists already take twice as long to decode as other numbers, and rarely have patterns left.
+            saving = len / 2;
+        }
         let limit = if habits.compression.tries() { len - saving } else { 0 };
         let (method, stored) = self.compressor.compress(&self.payload, limit)?;
         let stored_len = stored.len();

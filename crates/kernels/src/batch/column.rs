@@ -330,7 +330,8 @@ impl Column {
         }
     }
 
-    fn operand<'a>(&self, values: &'a [i64]) -> Operand<'a> {
+    /// Words that were derived from the column's values, one for each.
+    pub fn operand<'a>(&self, values: &'a [i64]) -> Operand<'a> {
         if self.same { Operand::Same(values.first().copied().unwrap_or(0)) } else { Operand::Each(values) }
     }
 }

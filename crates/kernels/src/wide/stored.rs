@@ -108,7 +108,12 @@ impl StoredNumerics {
 
     /// The rows that have a value, given their keys or lower halves.
     pub fn readable(words: &[i64]) -> Selection {
-        compare_words(Comparison::NotEqual, Operand::Each(words), Operand::Same(UNREADABLE), words.len())
+        Self::readable_rows(Operand::Each(words), words.len())
+    }
+
+    /// The same among `len` rows, which may have one key.
+    pub fn readable_rows(words: Operand<'_>, len: usize) -> Selection {
+        compare_words(Comparison::NotEqual, words, Operand::Same(UNREADABLE), len)
     }
 
     /// Abbreviated keys of the sign, the weight and three digits, for the [readable](Self::readable) rows. Numerics with different keys have the order

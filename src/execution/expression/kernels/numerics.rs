@@ -229,14 +229,15 @@ fn compare_keys(comparison: Comparison, arguments: &Arguments<'_>) -> Option<(Se
     }
     let len = arguments.rows.before(arguments.len)? + 1;
     let keys_of = |index: usize| match &arguments.columns[index] {
-        column if column.same => Some(vec![Numerics::of(arguments, index)?.get(0)?.order_key(); len]),
+        column if column.same => Some(vec![Numerics::of(arguments, index)?.get(0)?.order_key()]),
         column => Some(StoredNumerics::read(column, arguments.rows)?.order_keys()),
     };
     let (left, right) = (keys_of(0)?, keys_of(1)?);
-    let by_keys = |comparison| compare_words(comparison, Operand::Each(&left), Operand::Each(&right), len);
-    let tied = by_keys(Comparison::Equal).filter(|row| left[row] & 1 == 1);
-    let decided =
-        arguments.rows.and_not(&tied).and(&StoredNumerics::readable(&left)).and(&StoredNumerics::readable(&right));
+    let (left, right) = (arguments.columns[0].operand(&left), arguments.columns[1].operand(&right));
+    let by_keys = |comparison| compare_words(comparison, left, right, len);
+    let tied = by_keys(Comparison::Equal).filter(|row| left.get(row) & 1 == 1);
+    let readable = StoredNumerics::readable_rows(left, len).and(&StoredNumerics::readable_rows(right, len));
+    let decided = arguments.rows.and_not(&tied).and(&readable);
     Some((by_keys(comparison).and(&decided), arguments.rows.and_not(&decided)))
 }
 
