@@ -25,6 +25,7 @@ MANY_VALUES = [
     f"SELECT at, body, doc FROM {JOIN} ORDER BY at % 97, at OFFSET 8900",
     f"SELECT max(body) FROM (SELECT DISTINCT ON (at % 700) body, doc FROM {JOIN} ORDER BY at % 700, at) d",
     f"SELECT at, body, doc FROM {JOIN} WHERE at < 200",
+    f"SELECT at, body, doc FROM {JOIN} WHERE at < 3000",
     f"SELECT at, body FROM {JOIN} WHERE at < 200 ORDER BY body, at LIMIT 7",
     f"SELECT at, body, body, left(body, 9), body IS NULL FROM {JOIN} WHERE at < 200 ORDER BY at LIMIT 20",
     f"SELECT count(*), min(at) FROM {JOIN} WHERE at < 900 GROUP BY body",

@@ -3,12 +3,14 @@
 use super::printing::{Buffer, Printer, Style};
 use super::{Pending, Sink};
 use crate::execution::contexts::Contexts;
+use crate::execution::expression::kind_of;
 use crate::execution::settings;
 use crate::pg::executor::client_rows::{self, DataRow, Format, OutputFunction};
 use crate::pg::executor::{ExecNode, Slot};
-use crate::pg::node::{Ref, items};
+use crate::pg::node::{NodeRef, Ref, items, nodes};
 use crate::pg::pg_sys::{CmdType, QueryDesc};
-use orochi_kernels::batch::MAX_ROWS;
+use orochi_encoding::Physical;
+use orochi_kernels::batch::{Kind, MAX_ROWS};
 use pgrx::pg_guard;
 
 /// A smaller result would end within its first batch, which PostgreSQL sends.
@@ -38,12 +40,25 @@ pub unsafe extern "C-unwind" fn attach(query: *mut QueryDesc) {
         if items!(plan.targetlist, TargetEntry).take_while(|entry| !entry.resjunk).count() != formats.len() {
             return;
         }
-        for node in super::producers(root) {
+        for node in super::producers(root).into_iter().filter(|node| !may_compute_on_toasted(*node)) {
             let sink = ClientSink { formats: formats.clone(), columns: Vec::new(), message: DataRow::default() };
             // SAFETY: the query has not run, and neither an Append nor the executor's junk filter needs a certain type of slot.
-            unsafe { super::connect(node, sink) };
+            let source = unsafe { super::connect(node, sink) };
+            // Output functions fetch the values of the rows that are sent.
+            source.inspect(|source| source.allow_toasted(&vec![true; node.result_descriptor().len()]));
         }
     });
+}
+
+/// On batches, such an expression has its input detoasted before the node discards rows.
+fn may_compute_on_toasted(node: ExecNode) -> bool {
+    let may_be_toasted = |part: NodeRef| {
+        part.as_var()
+            .is_some_and(|column| matches!(kind_of(column.vartype), Some(Kind::Bytes(Physical::Varlena { .. }))))
+    };
+    let plan = node.plan();
+    let mut computed = nodes!(plan.targetlist).values().filter(|target| target.as_var().is_none());
+    computed.any(|target| target.contains(&mut |part| may_be_toasted(part)))
 }
 
 struct ClientSink {

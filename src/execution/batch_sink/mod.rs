@@ -46,12 +46,12 @@ fn producers(node: ExecNode) -> Vec<ExecNode> {
     append_input::append(node).map_or_else(|| vec![node], |append| append.members().collect())
 }
 
-/// Sends the batches of a node to a sink, if it produces any.
+/// Sends the batches of a node to a sink. `None` if it produces only rows.
 ///
 /// # Safety
 /// The node must not have run, and its parent must not project.
-unsafe fn connect(node: ExecNode, sink: impl Sink + 'static) {
-    let Some(source) = VectorNode::producing(node).filter(|_| can_project_plan(node.plan())) else { return };
+unsafe fn connect(node: ExecNode, sink: impl Sink + 'static) -> Option<VectorNode> {
+    let source = VectorNode::producing(node).filter(|_| can_project_plan(node.plan()))?;
     let feeder = Feeder {
         node,
         source,
@@ -63,6 +63,7 @@ unsafe fn connect(node: ExecNode, sink: impl Sink + 'static) {
     NodeMap::insert(&FEEDERS, node, feeder);
     // SAFETY: the node is Orochi's own and has not run. A parent that does not project accepts any type of slot.
     unsafe { interception::wrap(node, execute) };
+    Some(source)
 }
 
 #[pg_guard]
