@@ -46,6 +46,8 @@ fn producers(node: ExecNode) -> Vec<ExecNode> {
     append_input::append(node).map_or_else(|| vec![node], |append| append.members().collect())
 }
 
+// PRIVATE: [executor] Takes the place of a vectorized node, and adds the rows of its sink to `es_processed`.
+// Check: `ExecutePlan`, `ExecAppend`.
 /// Sends the batches of a node to a sink. `None` if it produces only rows.
 ///
 /// # Safety
