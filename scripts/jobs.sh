@@ -59,7 +59,11 @@ run_command() {
 # Builds what the jobs of a server need, before the first that runs: rustc would make Raft miss its timeouts.
 declare -A installed=()
 install_once() {
-  [ -n "${installed[$1]:-}" ] || step "  build for $(pg_major "$1")" install "$1" || die "the build has failed"
+  [ -z "${installed[$1]:-}" ] || return 0
+  step "  build for $(pg_major "$1")" install "$1" || die "the build has failed"
+  if [ "$(pg_major "$1")" -ge 18 ]; then
+    scripts/setup pgbackrest || say "the tests of backups are skipped, unless the system's pgBackRest supports this server"
+  fi
   installed[$1]=1
 }
 
