@@ -229,6 +229,8 @@ def test_constraints_triggers_privileges_and_vector_indexes(nodes, session):
 @pytest.mark.slow
 @pytest.mark.parametrize("is_portable", (True, False))
 def test_cold_chunks_keep_their_tier(nodes, session, store, is_portable):
+    # The objects and groups of dropped tables stay for a while.
+    earlier, start = set(store.stored()), ok(session, "SELECT now()")[0][0]
     create(session, KINDS["hypertable"])
     source = placement(nodes.servers[0], "t", 0)
     nodes.query("SELECT orochi.move_chunk_to_tier(c, CASE WHEN n % 2 = 0 THEN 'cold' ELSE 'frozen' END) "
@@ -236,7 +238,7 @@ def test_cold_chunks_keep_their_tier(nodes, session, store, is_portable):
     ok(session, "SET orochi.read_frozen = on")
     both(session, "UPDATE {t} SET n = 77 WHERE at % 11 = 0" if is_portable else "ALTER TABLE {t} ADD later int DEFAULT 5")
     assert "cold or frozen" in perform(session, "SELECT orochi.split_shards('t', 4)").detail
-    objects = {key for key in store.stored() if "/chunks/" in key}
+    objects = {key for key in store.stored() if "/chunks/" in key} - earlier
     with held_move(nodes, session):
         both(session, CHANGES)
         with pytest.raises(errors.LockNotAvailable):
@@ -247,9 +249,10 @@ def test_cold_chunks_keep_their_tier(nodes, session, store, is_portable):
         move(nodes, session)
     compare(nodes, session)
     assert chunks(nodes) == before
-    assert ({key for key in store.stored() if "/chunks/" in key} == objects) == is_portable
+    assert ({key for key in store.stored() if "/chunks/" in key} - earlier == objects) == is_portable
     if is_portable:
-        assert [node for node in (1, 2, 3) if nodes.query("SELECT 1 FROM orochi_internal.object_group WHERE database <> 0", node=node)] == [source]
+        owned = f"SELECT 1 FROM orochi_internal.object_group WHERE database <> 0 AND made_at > '{start}'"
+        assert [node for node in (1, 2, 3) if nodes.query(owned, node=node)] == [source]
 
 
 @pytest.mark.parametrize("change", ("move", "distribute"))
