@@ -1,5 +1,6 @@
 """Columnstore indexes on partitioned tables, hypertables, distributed tables and mirrors, and with privileges."""
 
+import re
 from contextlib import ExitStack, closing
 
 import pytest
@@ -253,6 +254,12 @@ def test_continuous_aggregate(session):
 # Clusters
 
 
+def cluster_stripe_shares(session):
+    """Like stripe_shares, but for the plans of all nodes, which EXPLAIN has only as text."""
+    plan = "\n".join(line for (line,) in ok(session, f"EXPLAIN (ANALYZE, VERBOSE) {fingerprint()}"))
+    return [int(share) for share in re.findall(r"Blocks from Stripes: (\d+)%", plan)]
+
+
 class Nodes:
     """A session on each node of a cluster."""
 
@@ -286,7 +293,7 @@ class Nodes:
         self.cover()
         assert self.check() == [1] * heaps
         for session, _ in self.local_heaps():
-            assert set(stripe_shares(session, fingerprint())) == {100}
+            assert set(cluster_stripe_shares(session)) == {100}
         write(self.sessions[1])
         write(self.first, "twin")
         assert 0 < min(self.check()) < 1
@@ -336,13 +343,10 @@ def test_index_after_distribution(nodes, kind, statement):
     assert nodes.check() == [1] * heaps
     ok(nodes.sessions[2], "DROP INDEX t_cs")
     for session in nodes.sessions:
-        assert stripe_shares(session, fingerprint()) == []
+        assert cluster_stripe_shares(session) == []
 
 
-@pytest.mark.parametrize("statement", [
-    pytest.param(CREATE_INDEX, marks=pytest.mark.xfail(strict=True, reason="only the coordinator vacuums first, and there is no notice")),
-    CREATE_CONCURRENTLY,
-], ids=["blocking", "concurrent"])
+@BOTH_BUILDS
 def test_build_covers_all_nodes(nodes, statement):
     """Or says that it does not."""
     ok(nodes.first, "SELECT orochi.create_distributed_table('t', 'id', 3, colocate_with => 'none')")
