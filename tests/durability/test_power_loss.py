@@ -29,6 +29,11 @@ def chance():
     return random.Random(settings.SEED)
 
 
+def disasters(server):
+    """PostgreSQL does not protect free space maps against torn pages, and zeroes those when it reads them."""
+    return [line for line in server.disasters() if not re.search(r'_fsm"?; zeroing out page$', line)]
+
+
 @pytest.fixture
 def standalone(installation):
     """A running server and its disk. With few buffers, pages are also written between checkpoints."""
@@ -41,7 +46,7 @@ def standalone(installation):
         server.start()
         server.query("CREATE EXTENSION orochi")
         yield server, disk
-        assert not server.disasters()
+        assert not disasters(server)
     finally:
         try:
             server.stop("immediate")
@@ -74,6 +79,9 @@ def test_one_server(standalone, chance):
     assert books.has_mover_run()
     print(f"{len(books.acknowledged)} acknowledged commits")
     server.stop()
+    # They may have torn pages that nothing has read.
+    for free_space_map in server.data.rglob("*_fsm"):
+        free_space_map.unlink()
     server.run("pg_checksums", "--check", "-D", server.data)
 
 
