@@ -13,6 +13,16 @@ pytestmark = pytest.mark.slow
 COLUMNS = "SELECT attname, format_type(atttypid, atttypmod), attnotnull FROM pg_attribute WHERE attrelid = 't'::regclass AND attnum > 0 AND NOT attisdropped"
 
 
+@pytest.fixture
+def without_compaction(server):
+    """Shrinking a quiet table gives its rows a new xmin, which follows() would take for a copy."""
+    server.query("ALTER SYSTEM SET orochi.mover_enabled = off")
+    server.reload()
+    yield
+    server.query("ALTER SYSTEM RESET orochi.mover_enabled")
+    server.reload()
+
+
 def follows(pair, steps):
     """Each step says whether it has to copy the row with ID 1 again."""
     for statements, copies in steps:
@@ -27,6 +37,7 @@ def follows(pair, steps):
         assert copies or pair.here("SELECT xmin FROM t WHERE id = 1") == before
 
 
+@pytest.mark.usefixtures("without_compaction")
 def test_columns_and_types(pair):
     pair.there(f"""CREATE TYPE mood AS ENUM ('a', 'c'); CREATE TYPE two AS (x int, y int);
         CREATE TABLE t (id int PRIMARY KEY, a int, b int, s varchar(9), m mood, p two, big text);
@@ -70,6 +81,7 @@ def test_shared_type_keeps_other_tables_values(pair):
     assert pair.here("TABLE own") == [("({b})",)]
 
 
+@pytest.mark.usefixtures("without_compaction")
 def test_partitions(pair):
     def bounds(first):
         return f"FOR VALUES FROM ({first}) TO ({first + 10})"
@@ -117,6 +129,7 @@ def test_tables_come_and_go(pair):
     assert not pair.there("SELECT FROM pg_publication_tables WHERE tablename = 'old'") and not pair.health()
 
 
+@pytest.mark.usefixtures("without_compaction")
 def test_inheritance(pair):
     child = "CREATE TABLE {0} (own text, PRIMARY KEY (id)) INHERITS ({1}); INSERT INTO {0} VALUES (2), (3)".format
     pair.there(f"CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1); {child('a', 't')}")
@@ -132,6 +145,7 @@ def test_inheritance(pair):
     ])
 
 
+@pytest.mark.usefixtures("without_compaction")
 def test_table_that_was_a_partition_for_a_while(pair):
     pair.there("CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE parent (id int PRIMARY KEY) PARTITION BY RANGE (id)")
     pair.create()
@@ -139,6 +153,7 @@ def test_table_that_was_a_partition_for_a_while(pair):
     pair.check("parent")
 
 
+@pytest.mark.usefixtures("without_compaction")
 def test_gaps_in_the_publication(pair):
     pair.there("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1)")
     pair.create()
