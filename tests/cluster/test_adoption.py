@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 from test_backup import require_pgbackrest
-from test_ctl_backup import DYING, await_point, backup_findings, points, run, together
+from test_ctl_backup import DYING, await_point, backup_findings, directory, points, run, together  # noqa: F401
 from test_deployment import SECRET, await_health, guide, machines, package, sql  # noqa: F401
 
 from harness import process, settings
@@ -33,6 +33,11 @@ WantedBy=multi-user.target
 @pytest.fixture
 def trio(machines):  # noqa: F811
     return machines
+
+
+@pytest.fixture
+def repository(directory):  # noqa: F811
+    return directory
 
 
 def local(machine, statements, database="app", status=0):
@@ -223,13 +228,9 @@ def archived_segments(repository, machine):
 
 
 @pytest.mark.parametrize("layout", ["single", "ring"])
-def test_backups_continue(trio, installation, layout):
+def test_backups_continue(repository, trio, installation, layout):
     require_pgbackrest(installation)
     a, b, c = trio
-    repository = a.network.root / "backups"
-    repository.mkdir()
-    process.give_away(repository)
-    a.network.root.chmod(0o755)
     create_server(a)
     init, join = single_layout_commands()
     init += f" --layout {layout}"
