@@ -408,6 +408,7 @@ def test_standbys_count_and_report(installation, copies):
             local, remote = (keys_on(session, node, "orders")[0] for node in (1, 2))
         standby = monitoring.add_standby(primary, copies)
         primary.wait_for_replay(standby)
+        process.wait_until((standby.data / "orochi_cluster/map.json").exists, 60, "the new standby has the cluster map")
         for server, key in ((primary, local), (standby, local), (primary, remote)):
             server.query(f"SELECT FROM orders WHERE tenant = {key}")
         for server in (*cluster.servers, standby):
