@@ -62,10 +62,9 @@ impl<T: Payload> PathType<T> {
 
     /// A path with the relation's target, and without rows and costs. It is parallel safe if the relation and the children are.
     pub fn create(&'static self, rel: PlannerRel, children: &[Ref<Path>], payload: T) -> Ref<BatchPath<T>> {
-        let mut base = paths::custom_header(&self.methods.0, rel);
+        let mut base = paths::custom_header(&self.methods.0, rel, children);
         base.path.parallel_safe = rel.consider_parallel && children.iter().all(|child| child.parallel_safe);
-        (base.flags, base.custom_paths) =
-            (pg_sys::CUSTOMPATH_SUPPORT_PROJECTION, NodeList::of(children.iter().copied()).raw());
+        base.flags = pg_sys::CUSTOMPATH_SUPPORT_PROJECTION;
         // SAFETY: the header has its tag, and its pointers come from handles.
         unsafe {
             Ref::alloc(BatchPath { base, batch_cost: 0.0, batches: false, target: std::ptr::null_mut(), payload })

@@ -92,6 +92,16 @@ pub fn disable(path: &mut pg_sys::Path) {
     }
 }
 
+/// Charges a path for the disabled nodes of one of its inputs. Before 18 they are part of that input's cost.
+pub fn inherit_disabled_nodes(path: &mut pg_sys::Path, input: &pg_sys::Path) {
+    #[cfg(not(feature = "pg18"))]
+    let _ = (path, input);
+    #[cfg(feature = "pg18")]
+    {
+        path.disabled_nodes += input.disabled_nodes;
+    }
+}
+
 /// Calls a function with each node of a query's plan.
 ///
 /// # Safety

@@ -1,20 +1,25 @@
 //! Creates paths and offers them to the planner.
 
 use super::{NodeList, NodeRef, Planner, PlannerRel, Ref, Relids, field, nodes};
+use crate::compat;
 use crate::pg_sys::{self, CustomPath, CustomPathMethods, NodeTag, Path, PathTarget};
 use std::ptr::null_mut;
 
 /// A custom path with its relation's target, for the first field of a larger structure. Rows and costs are zero.
-pub fn custom_header(methods: &'static CustomPathMethods, rel: PlannerRel) -> CustomPath {
+pub fn custom_header(methods: &'static CustomPathMethods, rel: PlannerRel, children: &[Ref<Path>]) -> CustomPath {
     let (type_, pathtype) = (NodeTag::T_CustomPath, NodeTag::T_CustomScan);
-    let path = Path { type_, pathtype, parent: rel.raw(), pathtarget: rel.reltarget, ..Default::default() };
-    CustomPath { path, methods, ..Default::default() }
+    let mut path = Path { type_, pathtype, parent: rel.raw(), pathtarget: rel.reltarget, ..Default::default() };
+    for child in children {
+        compat::inherit_disabled_nodes(&mut path, child);
+    }
+    let custom_paths = NodeList::of(children.iter().copied()).raw();
+    CustomPath { path, methods, custom_paths, ..Default::default() }
 }
 
 /// A [`custom_header`] on its own.
-pub fn custom(methods: &'static CustomPathMethods, rel: PlannerRel) -> Ref<CustomPath> {
+pub fn custom(methods: &'static CustomPathMethods, rel: PlannerRel, children: &[Ref<Path>]) -> Ref<CustomPath> {
     // SAFETY: the header has its tag, and its pointers are static or come from a handle.
-    unsafe { Ref::alloc(custom_header(methods, rel)) }
+    unsafe { Ref::alloc(custom_header(methods, rel, children)) }
 }
 
 impl Ref<CustomPath> {

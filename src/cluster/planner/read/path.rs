@@ -84,7 +84,8 @@ impl ScanPath {
 
     /// The same for a query that reads the rows of other paths from exchanges. If there are any, `local` must be `None`.
     pub fn build_with_inputs(self, inputs: Vec<Ref<Path>>, plan: impl Fn(Chosen) -> Scan + 'static) -> Ref<Path> {
-        let custom = paths::custom(&METHODS.0, self.rel);
+        let children = Vec::from_iter(self.local.into_iter().chain(inputs));
+        let custom = paths::custom(&METHODS.0, self.rel, &children);
         set!(
             custom,
             path.pathtarget = self.target,
@@ -92,8 +93,7 @@ impl ScanPath {
             path.pathkeys = self.pathkeys,
             path.rows = self.rows,
             path.startup_cost = self.startup_cost.min(self.total_cost),
-            path.total_cost = self.total_cost,
-            custom_paths = NodeList::of(self.local.into_iter().chain(inputs))
+            path.total_cost = self.total_cost
         );
         let plan = Context::current().alloc(ContextOwned::<Plan>::bind(Box::new(plan)));
         // SAFETY: PostgreSQL does not read a path's private list, and the closure lives in the same context as the path.
