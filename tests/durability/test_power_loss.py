@@ -29,11 +29,6 @@ def chance():
     return random.Random(settings.SEED)
 
 
-def disasters(server):
-    """PostgreSQL does not protect free space maps against torn pages, and zeroes those when it reads them."""
-    return [line for line in server.disasters() if not re.search(r'_fsm"?; zeroing out page$', line)]
-
-
 @pytest.fixture
 def standalone(installation):
     """A running server and its disk. With few buffers, pages are also written between checkpoints."""
@@ -46,7 +41,10 @@ def standalone(installation):
         server.start()
         server.query("CREATE EXTENSION orochi")
         yield server, disk
-        assert not disasters(server)
+        disasters = server.disasters()
+        if disasters and all(re.search(r'_fsm"?; zeroing out page$', line) for line in disasters):
+            pytest.xfail("PostgreSQL does not protect free space maps against torn pages, and zeroes those when it reads them")
+        assert not disasters
     finally:
         try:
             server.stop("immediate")
@@ -79,9 +77,6 @@ def test_one_server(standalone, chance):
     assert books.has_mover_run()
     print(f"{len(books.acknowledged)} acknowledged commits")
     server.stop()
-    # They may have torn pages that nothing has read.
-    for free_space_map in server.data.rglob("*_fsm"):
-        free_space_map.unlink()
     server.run("pg_checksums", "--check", "-D", server.data)
 
 

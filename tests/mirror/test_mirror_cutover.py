@@ -126,8 +126,7 @@ def test_other_locale(pair, options):
 @pytest.mark.parametrize("is_restored", [pytest.param(True, marks=pytest.mark.gate), False])
 def test_expressions_have_the_settings_of_the_source(installation, pair, is_restored):
     if installation.has_assertions and not is_restored:
-        # Decoding the target would reach replication/test_postgres_assertions.py::test_catalog_row_replaces_a_rolled_back_one.
-        pair.here("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE database = current_database()")
+        pytest.xfail("decoding the target aborts the shared server: see test_catalog_row_replaces_a_rolled_back_one")
     for setting in ("timezone = 'America/New_York'", "datestyle = 'SQL, DMY'", "search_path = app, public", "app.maximum = 100"):
         pair.there(f"ALTER DATABASE {pair.database} SET {setting}")
     # The driver sets its own style.

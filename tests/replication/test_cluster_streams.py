@@ -79,11 +79,10 @@ def test_local_publications_stay_local(two):
     two.query("ALTER PUBLICATION p SET (publish = 'insert'); DROP PUBLICATION p", node=2)
 
 
-@pytest.mark.parametrize("method, options", [("heap", "two_phase"), ("columnar", "streaming = on")])
-def test_changes_of_distribution(installation, two, make_server, method, options):
-    if options == "two_phase" and installation.has_assertions:
-        # 18 streams by default, and these transactions then reach test_postgres_assertions.py::test_streaming_after_a_spill.
-        options += ", streaming = off"
+@pytest.mark.parametrize("method, options", [("heap", "two_phase"), ("heap", "two_phase, streaming = off"), ("columnar", "streaming = on")])
+def test_changes_of_distribution(request, installation, two, make_server, method, options):
+    if options == "two_phase" and installation.has_assertions and installation.major >= 18:
+        request.applymarker(pytest.mark.xfail(strict=True, reason="18 streams by default: see test_streaming_after_a_spill"))
     db, first = two.connect(), two.servers[0]
     ok(db, f"CREATE TABLE t {COLUMNS} USING {method}; {DISTRIBUTE}; {FILL}; {PUBLISH}")
     subscriber = Subscriber(make_server, "t", options).follow(*two.servers)

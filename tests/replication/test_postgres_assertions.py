@@ -1,4 +1,4 @@
-"""Faults of PostgreSQL's logical decoding that abort a build with assertions, shown without Orochi. Other tests avoid them while these fail."""
+"""Faults of PostgreSQL's logical decoding that abort a build with assertions, shown without Orochi. Other expected failures refer to them."""
 
 from contextlib import closing, suppress
 
