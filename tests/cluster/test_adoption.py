@@ -12,8 +12,7 @@ from test_deployment import SECRET, await_health, guide, machines, package, sql 
 
 from harness import process, settings
 
-pytestmark = [pytest.mark.slow, pytest.mark.once, pytest.mark.timeout(3 * settings.TIMEOUT),
-              pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(3 * settings.TIMEOUT), pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")]
 OLD_DATA = "/var/lib/postgresql/15/main"
 NEW_DATA = "/var/lib/postgresql/orochi/5432"
 SMALL = " --memory 256MB --timeout 180"
@@ -140,6 +139,7 @@ def test_a_debian_cluster_becomes_a_ring(trio, installation):
     assert sql(a, f"host={a.host} dbname=other", "TABLE elsewhere") == "7"
 
 
+@pytest.mark.once
 def test_refusals_change_nothing(trio):
     a = trio[0]
     create_server(a)
@@ -188,6 +188,7 @@ def test_refusals_change_nothing(trio):
     assert "already a member of a cluster" in a.run(init, 1)
 
 
+@pytest.mark.once
 def test_a_killed_adoption_is_finished_by_repeating_it(trio):
     a, b, c = trio
     create_server(a)
@@ -227,6 +228,7 @@ def archived_segments(repository, machine):
     return sorted({int(name[8:16], 16) * 256 + int(name[16:24], 16) for name in names})
 
 
+@pytest.mark.once
 @pytest.mark.parametrize("layout", ["single", "ring"])
 def test_backups_continue(repository, trio, installation, layout):
     require_pgbackrest(installation)
