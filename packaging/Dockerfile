@@ -6,7 +6,7 @@
 ARG MAJOR=18
 ARG DEBIAN=bookworm
 
-FROM rust:1.95-slim-$DEBIAN AS toolchain
+FROM rust:1.100-slim-$DEBIAN AS toolchain
 RUN rustup component add rustfmt
 
 FROM postgres:$MAJOR-$DEBIAN AS build

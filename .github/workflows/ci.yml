@@ -11,7 +11,7 @@ jobs:
   test:
     runs-on: ubuntu-latest
     timeout-minutes: 90
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
       - name: Components
@@ -30,7 +30,7 @@ jobs:
   other-majors:
     runs-on: ubuntu-latest
     timeout-minutes: 45
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
       - name: Components
@@ -43,9 +43,9 @@ jobs:
       matrix:
         # Each with its own PostgreSQL: 15, 17, 17 and 16.
         include:
-          - {runner: ubuntu-24.04, container: "rust:1.95-bookworm"}
-          - {runner: ubuntu-24.04, container: "rust:1.95-trixie"}
-          - {runner: ubuntu-24.04-arm, container: "rust:1.95-trixie"}
+          - {runner: ubuntu-24.04, container: "rust:1.100-bookworm"}
+          - {runner: ubuntu-24.04, container: "rust:1.100-trixie"}
+          - {runner: ubuntu-24.04-arm, container: "rust:1.100-trixie"}
           - {runner: ubuntu-24.04, container: ""}
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
@@ -53,6 +53,6 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - name: Rust
-        run: rustup toolchain install 1.95 --profile minimal --component rustfmt --no-self-update && rustup default 1.95
+        run: rustup toolchain install 1.100 --profile minimal --component rustfmt --no-self-update && rustup default 1.100
       - name: Demo
         run: make demo && make demo && make stop

@@ -9,7 +9,7 @@ jobs:
   test-all:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 360
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     strategy:
       fail-fast: false
       matrix:

@@ -67,7 +67,7 @@ jobs:
   manual:
     runs-on: ubuntu-latest
     timeout-minutes: 30
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v4
       - name: Trust the checkout

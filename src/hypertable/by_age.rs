@@ -85,11 +85,8 @@ impl ChunkFilter {
     fn all_spans(&self, hypertable: Oid) -> Vec<Span> {
         let ticks: Vec<i64> =
             self.on_other_nodes(hypertable, "chunk_bounds").iter().filter_map(|tick| tick.parse().ok()).collect();
-        ticks
-            .chunks_exact(2)
-            .map(|pair| Span { first: pair[0], last: pair[1] })
-            .chain(self.local_spans(hypertable))
-            .collect()
+        let (pairs, _) = ticks.as_chunks();
+        pairs.iter().map(|&[first, last]| Span { first, last }).chain(self.local_spans(hypertable)).collect()
     }
 
     /// Prepares continuous aggregates for the drop, which may narrow the filter. False if there is nothing to drop.

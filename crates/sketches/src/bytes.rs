@@ -35,12 +35,10 @@ pub fn to_text(bytes: &[u8]) -> String {
 /// The bytes that [`to_text`] has written.
 pub fn from_text(text: &[u8]) -> Result<Vec<u8>, Malformed> {
     let digits = text.strip_prefix(b"\\x").ok_or(Malformed("missing \\x prefix"))?;
-    if digits.len() % 2 != 0 {
-        return Err(Malformed("odd number of hexadecimal digits"));
-    }
+    let (pairs, []) = digits.as_chunks() else { return Err(Malformed("odd number of hexadecimal digits")) };
     let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-    let byte = |pair: &[u8]| Some(digit(pair[0])? << 4 | digit(pair[1])?);
-    digits.chunks_exact(2).map(byte).collect::<Option<_>>().ok_or(Malformed("invalid hexadecimal digit"))
+    let byte = |&[high, low]: &[u8; 2]| Some(digit(high)? << 4 | digit(low)?);
+    pairs.iter().map(byte).collect::<Option<_>>().ok_or(Malformed("invalid hexadecimal digit"))
 }
 
 #[cfg(test)]

@@ -122,7 +122,7 @@ impl KeyValues {
     /// # Safety
     /// `value` must be the result of the filter's expression.
     pub unsafe fn add_result(&mut self, filter: KeyFilter, value: Datum) {
-        let value = Some(value).filter(|_| !filter.is_array && settings::is_tracking());
+        let value = (!filter.is_array && settings::is_tracking()).then_some(value);
         // SAFETY: the result of an expression has its type.
         unsafe { self.add(filter.value.result_type(), value) };
     }

@@ -237,7 +237,8 @@ pub fn content_bytes<const EXCLUSIVE: bool>(page: &LockedPage<EXCLUSIVE>) -> Opt
 /// The file numbers of the indexes that were packed, oldest first.
 fn packed_files<const EXCLUSIVE: bool>(page: &LockedPage<EXCLUSIVE>) -> impl Iterator<Item = u32> {
     let end = content_bytes(page).unwrap_or(size_of::<Meta>());
-    page.body()[size_of::<Meta>()..end].chunks_exact(size_of::<u32>()).map(bytemuck::pod_read_unaligned)
+    let (numbers, _) = page.body()[size_of::<Meta>()..end].as_chunks();
+    numbers.iter().copied().map(u32::from_ne_bytes)
 }
 
 /// Whether the current file of an index is recorded as packed.

@@ -78,7 +78,7 @@ impl Backlogs {
         if let Some(entry) = self.find(table) {
             let less = |now: u64| Some(now.saturating_sub(rows));
             // The closure never returns `None`.
-            let _ = entry.rows.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+            let _ = entry.rows.try_update(Ordering::Relaxed, Ordering::Relaxed, less);
         }
     }
 

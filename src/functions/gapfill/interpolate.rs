@@ -38,7 +38,8 @@ unsafe fn looked_up(name: &str, record: Datum, types: [Oid; 2]) -> Option<Point>
         }
         let field = |index: usize| {
             let mut is_null = false;
-            Some(pg_sys::GetAttributeByNum(record, fields[index].attnum, &mut is_null)).filter(|_| !is_null)
+            let value = pg_sys::GetAttributeByNum(record, fields[index].attnum, &mut is_null);
+            (!is_null).then_some(value)
         };
         Some((Kind::of(types[0])?.tick(field(0)?), field(1)?))
     }

@@ -73,14 +73,14 @@ pub unsafe extern "C-unwind" fn before_start(query: *mut QueryDesc) -> *mut List
             return std::ptr::null_mut();
         }
         let can_renew = !query_snapshot::is_shared(query);
-        let lock = |note: &[u32]| {
+        let lock = |note: &[u32; 5]| {
             let tick = |index: usize| i64::from(note[index]) << 32 | i64::from(note[index + 1]);
             let aggregate = Aggregate::of_part(note[0].into())?;
             Some(lock_sources(&aggregate, &Span { first: tick(1), last: tick(3) }.into()))
         };
         // A newer snapshot may have more stale buckets. This ends, because a locked chunk is not rewritten again.
         loop {
-            let tables = Vec::from_iter(notes.chunks_exact(5).filter_map(lock).flatten());
+            let tables = Vec::from_iter(notes.as_chunks().0.iter().filter_map(lock).flatten());
             let is_rewritten = |table: &Oid| relations::is_rewritten_since(*table, Snap::new((*query).snapshot));
             if !can_renew || !tables.iter().any(is_rewritten) || !placement::renew_snapshot(query) {
                 return NodeList::of_oids(tables).raw();

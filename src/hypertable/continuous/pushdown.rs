@@ -37,7 +37,7 @@ impl Filter {
     }
 
     /// The filter of three arguments, with the value that the planner expects.
-    fn estimate(root: Planner, arguments: &[NodeRef]) -> Option<Self> {
+    fn estimate(root: Planner, arguments: &[NodeRef; 3]) -> Option<Self> {
         let constant = |index: usize| root.estimate(arguments[index]).as_const();
         let (column, operator, value) =
             (constant(0)?.constvalue.value(), constant(1)?.constvalue.value(), constant(2)?);
@@ -121,7 +121,7 @@ fn arguments(root: Planner, call: Ref<FuncExpr>) -> Option<Vec<NodeRef>> {
 fn record_buckets(root: Planner, arguments: &[NodeRef]) -> Option<()> {
     let aggregate = Aggregate::of_part(catalog::type_relation(arguments.first()?.result_type()))?;
     let added = arguments.get(DECLARED_ARGUMENTS..).filter(|_| !aggregate.materialized_only)?;
-    let filters: Vec<_> = added.chunks_exact(3).filter_map(|filter| Filter::estimate(root, filter)).collect();
+    let filters: Vec<_> = added.as_chunks().0.iter().filter_map(|filter| Filter::estimate(root, filter)).collect();
     chunk_locks::record(root, &aggregate, Filter::buckets(&aggregate, &filters));
     Some(())
 }

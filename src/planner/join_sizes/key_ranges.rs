@@ -5,6 +5,8 @@
 //! and the number of fact rows in it. The dimension's row estimate is scaled up to produce that join size. Estimates
 //! are never lowered, and heap-only queries are unaffected.
 
+#![expect(clippy::single_range_in_vec_init, reason = "a set of keys is a list of ranges, which often has one")]
+
 use crate::execution::batch_path::batch_source;
 use crate::execution::columnar_scan::estimate::known_conditions;
 use crate::execution::columnar_scan::zone_filter::Condition;

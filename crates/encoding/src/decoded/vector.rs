@@ -272,7 +272,9 @@ impl Decimals {
         starts.clear();
         reserve(starts, self.integers.len())?;
         if once {
-            out.chunks_exact_mut(STRIDE).zip(0..).for_each(|(place, above)| render(min.wrapping_add(above), 0, place));
+            for (place, above) in out.as_chunks_mut::<STRIDE>().0.iter_mut().zip(0..) {
+                render(min.wrapping_add(above), 0, place);
+            }
             starts.extend(self.integers.iter().map(|value| value.wrapping_sub(min) as u32 * STRIDE as u32));
             return Ok(());
         }

@@ -369,7 +369,10 @@ impl Sums {
 
     /// The average of a group that has values, as a numeric, if 128-bit arithmetic suffices.
     pub fn average(&self, group: usize) -> Option<Vec<u8>> {
-        let sum = Some(self.sums.get(group)).filter(|_| !self.others.contains_key(&(group as u32)))?;
+        if self.others.contains_key(&(group as u32)) {
+            return None;
+        }
+        let sum = self.sums.get(group);
         wide_decimal::quotient(sum.displayed(), sum.shown, sum.count).map(|(value, scale)| wide_numeric(value, scale))
     }
 

@@ -152,7 +152,7 @@ impl Memory<'_> {
             self.create(row, node)
         };
         if let Some((top, level)) = linking::insert(self, self.entry(), &point, level, width, create) {
-            let _ = self.words[ENTRY].fetch_update(AcqRel, Acquire, |entry| (level > self.level(entry)).then_some(top));
+            let _ = self.words[ENTRY].try_update(AcqRel, Acquire, |entry| (level > self.level(entry)).then_some(top));
         }
         Some(turn + 1)
     }

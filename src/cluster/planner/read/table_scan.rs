@@ -235,7 +235,7 @@ impl Table {
             startup_cost,
             total_cost,
             parameterization,
-            ..ScanPath::new(rel, Some(local).filter(|_| !self.is_unsharded()))
+            ..ScanPath::new(rel, (!self.is_unsharded()).then_some(local))
         };
         let (table, locking) = (self.clone(), row_locks::in_join(root, rel));
         Some(path.build(move |chosen| table.plan(chosen, locking, None)))

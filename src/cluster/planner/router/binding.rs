@@ -42,7 +42,7 @@ pub fn apply(statement: Ref<Query>, shard: Option<u32>) -> bool {
             None => {
                 // ONLY does not exclude shards.
                 set!(entry, inh = true);
-                Some(entry).filter(|_| !is_target)
+                (!is_target).then_some(entry)
             }
         };
         if let Some(names) = marked.and_then(|entry| field!(entry.eref)).filter(|_| !is_part) {

@@ -47,7 +47,7 @@ pub fn supervise(map: &ClusterMap) {
     };
     let (now, interval) = (workers::now(), worker::autovacuum_interval().as_micros() as i64);
     let last =
-        shared.last_start.fetch_update(SeqCst, SeqCst, |last| (last == 0 || last + interval <= now).then_some(now));
+        shared.last_start.try_update(SeqCst, SeqCst, |last| (last == 0 || last + interval <= now).then_some(now));
     if last.is_ok_and(|last| last != 0) && !shared.is_running.load(SeqCst) && !other_owners(map).is_empty() {
         let name = CString::new(map.database.as_str()).unwrap_or_default();
         let argument = worker::in_transaction(|| database::find(&name).unwrap_or_default()).to_u32().into();
