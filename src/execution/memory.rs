@@ -111,7 +111,7 @@ impl Reservation {
         let more = needed - self.borrowed[pool];
         let lend = |used: usize| used.checked_add(more).filter(|used| needed <= capacity.saturating_sub(*used));
         process::at_exit_once(repay_all);
-        if budget.loans.0[pool].fetch_update(Relaxed, Relaxed, lend).is_err() {
+        if budget.loans.0[pool].try_update(Relaxed, Relaxed, lend).is_err() {
             return false;
         }
         OWN_LOANS.0[pool].fetch_add(more, Relaxed);

@@ -154,7 +154,7 @@ impl Registry {
 
     /// True if a database waits for the process of a worker, which then has to end: nobody else will.
     pub fn take_wanted(&self) -> bool {
-        self.wanted.fetch_update(ORDER, ORDER, |wanted| wanted.checked_sub(1)).is_ok()
+        self.wanted.try_update(ORDER, ORDER, |wanted| wanted.checked_sub(1)).is_ok()
     }
 
     /// Whether an idle worker should free its slot.

@@ -150,7 +150,7 @@ pub enum Answer {
 
 /// Serializes a header.
 pub fn encode(message: &impl Serialize) -> io::Result<Vec<u8>> {
-    postcard::to_allocvec(message).map_err(io::Error::other)
+    postcard::to_vec(message).map_err(io::Error::other)
 }
 
 /// Deserializes a header.

@@ -5,6 +5,7 @@
 //! - [`failover`]: decisions about standbys and promotion. [`version`]: compatibility between releases.
 //! - [`drift`]: settings that would break a failover. [`commit_order`]: commit timestamps.
 //! - `log`, `machine`, `network`, [`types`]: openraft's traits. [`runtime`]: tokio, or a simulation in tests.
+//! - [`replication`]: the messages that answer entries and carry snapshots.
 //!
 //! The entry points are neither generic nor async, so openraft and redb are instantiated only in this crate.
 
@@ -20,6 +21,7 @@ mod member;
 pub mod message;
 mod network;
 pub mod peers;
+pub mod replication;
 pub mod runtime;
 pub mod server;
 pub mod state;

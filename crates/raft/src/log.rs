@@ -1,10 +1,9 @@
 //! The persistent Raft log. Each call is one transaction, which is synced before it returns.
 
 use super::runtime::{Instant, sleep};
-use super::state::MemberId;
-use super::types::{Entry, LogId, Storage, Types, Vote};
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogReader, StorageError, StorageIOError};
+use super::types::{Entry, LogId, Types, Vote};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{LogState, OptionalSend, RaftLogReader};
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -36,11 +35,6 @@ struct AppliedPosition {
 /// The store of a member, which several tasks share.
 #[derive(Clone)]
 pub struct Store(Arc<Database>);
-
-/// An error of the file as the consensus wants it: it ends the worker.
-pub fn failed(verb: ErrorVerb, error: io::Error) -> StorageError<MemberId> {
-    StorageIOError::new(ErrorSubject::Store, verb, openraft::AnyError::new(&error)).into()
-}
 
 fn other(error: impl Into<redb::Error>) -> io::Error {
     io::Error::other(error.into())
@@ -123,20 +117,22 @@ impl RaftLogReader<Types> for Store {
     async fn try_get_log_entries<R: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: R,
-    ) -> Storage<Vec<Entry>> {
-        self.entries(range).map_err(|error| failed(ErrorVerb::Read, error))
+    ) -> io::Result<Vec<Entry>> {
+        self.entries(range)
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        self.value(VOTE)
     }
 }
 
+/// Any error ends the worker.
 impl RaftLogStorage<Types> for Store {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Storage<LogState<Types>> {
-        let read = || {
-            let purged: Option<LogId> = self.value(PURGED)?;
-            io::Result::Ok((purged, self.last()?.map(|entry| entry.log_id).or(purged)))
-        };
-        let (last_purged_log_id, last_log_id) = read().map_err(|error| failed(ErrorVerb::Read, error))?;
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
+        let last_purged_log_id = self.value(PURGED)?;
+        let last_log_id = self.last()?.map(|entry| entry.log_id).or(last_purged_log_id);
         Ok(LogState { last_purged_log_id, last_log_id })
     }
 
@@ -144,46 +140,40 @@ impl RaftLogStorage<Types> for Store {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote) -> Storage<()> {
-        self.set_value(VOTE, vote).map_err(|error| failed(ErrorVerb::Write, error))
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.set_value(VOTE, vote)
     }
 
-    async fn read_vote(&mut self) -> Storage<Option<Vote>> {
-        self.value(VOTE).map_err(|error| failed(ErrorVerb::Read, error))
-    }
-
-    async fn append<I>(&mut self, new: I, callback: LogFlushed<Types>) -> Storage<()>
+    async fn append<I>(&mut self, new: I, callback: IOFlushed<Types>) -> io::Result<()>
     where
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let written = self.write(|transaction| {
+        self.write(|transaction| {
             let mut entries = transaction.open_table(ENTRIES).map_err(other)?;
             for entry in new {
                 entries.insert(entry.log_id.index, serde_json::to_vec(&entry)?.as_slice()).map_err(other)?;
             }
             Ok(())
-        });
-        written.map_err(|error| failed(ErrorVerb::Write, error))?;
-        callback.log_io_completed(Ok(()));
+        })?;
+        callback.io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, from: LogId) -> Storage<()> {
-        self.remove(from.index.., None).map_err(|error| failed(ErrorVerb::Delete, error))
+    async fn truncate_after(&mut self, last_kept: Option<LogId>) -> io::Result<()> {
+        let first_removed = last_kept.map_or(0, |kept| kept.index + 1);
+        self.remove(first_removed.., None)
     }
 
-    async fn purge(&mut self, upto: LogId) -> Storage<()> {
-        let has_applied =
-            || io::Result::Ok(self.value::<AppliedPosition>(APPLIED)?.unwrap_or_default().last >= Some(upto));
+    async fn purge(&mut self, upto: LogId) -> io::Result<()> {
         let until = Instant::now() + INSTALLATION;
         // The consensus also purges what a snapshot from the leader stands for, before that is on the disk. After a crash in between there would be neither.
-        while !has_applied().map_err(|error| failed(ErrorVerb::Read, error))? {
+        while self.value::<AppliedPosition>(APPLIED)?.unwrap_or_default().last < Some(upto) {
             if Instant::now() > until {
-                return Err(failed(ErrorVerb::Delete, ErrorKind::TimedOut.into()));
+                return Err(ErrorKind::TimedOut.into());
             }
             sleep(POLL_INTERVAL).await;
         }
-        self.remove(..=upto.index, Some(upto)).map_err(|error| failed(ErrorVerb::Delete, error))
+        self.remove(..=upto.index, Some(upto))
     }
 }

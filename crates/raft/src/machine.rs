@@ -1,12 +1,13 @@
 //! The Raft state machine: applies committed commands and publishes the result to backends.
 
-use super::log::{APPLIED, Store, failed};
-use super::state::{MemberId, Outcome, State};
-use super::types::{Address, Entry, LogId, Membership, Storage, Types};
-use openraft::storage::RaftStateMachine;
-use openraft::{EntryPayload, ErrorVerb, OptionalSend, RaftSnapshotBuilder, Snapshot, SnapshotMeta};
+use super::log::{APPLIED, Store};
+use super::state::{Outcome, State};
+use super::types::{LogId, Membership, Snapshot, SnapshotMeta, Types};
+use futures_util::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use serde::{Deserialize, Serialize};
-use std::io::{self, Cursor};
+use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The name of a value in the store.
@@ -22,7 +23,7 @@ pub struct Applied {
 
 #[derive(Serialize, Deserialize)]
 struct StoredSnapshot {
-    meta: SnapshotMeta<MemberId, Address>,
+    meta: SnapshotMeta,
     state: State,
 }
 
@@ -75,80 +76,73 @@ impl Machine {
         Ok(())
     }
 
-    fn snapshot(&self) -> io::Result<Option<Snapshot<Types>>> {
+    fn snapshot(&self) -> io::Result<Option<Snapshot>> {
         let Some(StoredSnapshot { meta, state }) = self.store.value(SNAPSHOT)? else { return Ok(None) };
-        Ok(Some(Snapshot { meta, snapshot: Box::new(Cursor::new(serde_json::to_vec(&state)?)) }))
+        Ok(Some(Snapshot { meta, snapshot: serde_json::to_vec(&state)? }))
     }
 }
 
 impl RaftStateMachine<Types> for Machine {
+    type SnapshotData = Vec<u8>;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(&mut self) -> Storage<(Option<LogId>, Membership)> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
         let applied = self.applied();
         Ok((applied.last, applied.membership))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Storage<Vec<Outcome>>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
         let mut applied = self.applied();
-        let mut outcomes = Vec::new();
-        for entry in entries {
+        let mut replies = Vec::new();
+        while let Some((entry, responder)) = entries.try_next().await? {
             applied.last = Some(entry.log_id);
-            outcomes.push(match entry.payload {
+            let outcome = match entry.payload {
                 EntryPayload::Blank => Outcome::Done,
                 EntryPayload::Normal(command) => applied.state.apply(&command),
                 EntryPayload::Membership(membership) => {
                     applied.membership = Membership::new(Some(entry.log_id), membership);
                     Outcome::Done
                 }
-            });
+            };
+            if let Some(responder) = responder {
+                replies.push((responder, outcome));
+            }
         }
-        let kept = self.store.set_value(APPLIED, &applied).and_then(|()| self.go_on(applied));
-        kept.map_err(|error| failed(ErrorVerb::Write, error))?;
-        Ok(outcomes)
+        self.store.set_value(APPLIED, &applied)?;
+        self.go_on(applied)?;
+        for (responder, outcome) in replies {
+            responder.send(outcome);
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Storage<Box<Cursor<Vec<u8>>>> {
-        Ok(Box::default())
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Vec<u8>) -> io::Result<()> {
+        let state: State = serde_json::from_slice(&snapshot)?;
+        let stored = StoredSnapshot { meta: meta.clone(), state: state.clone() };
+        let applied = Applied { last: meta.last_log_id, membership: meta.last_membership.clone(), state };
+        self.store.set_values((SNAPSHOT, &stored), (APPLIED, &applied))?;
+        self.go_on(applied)
     }
 
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta<MemberId, Address>,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Storage<()> {
-        let install = || {
-            let state: State = serde_json::from_slice(snapshot.get_ref())?;
-            let stored = StoredSnapshot { meta: meta.clone(), state: state.clone() };
-            let applied = Applied { last: meta.last_log_id, membership: meta.last_membership.clone(), state };
-            self.store.set_values((SNAPSHOT, &stored), (APPLIED, &applied))?;
-            self.go_on(applied)
-        };
-        install().map_err(|error| failed(ErrorVerb::Write, error))
-    }
-
-    async fn get_current_snapshot(&mut self) -> Storage<Option<Snapshot<Types>>> {
-        self.snapshot().map_err(|error| failed(ErrorVerb::Read, error))
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        self.snapshot()
     }
 }
 
 impl RaftSnapshotBuilder<Types> for Machine {
-    async fn build_snapshot(&mut self) -> Storage<Snapshot<Types>> {
+    type SnapshotData = Vec<u8>;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let Applied { last, membership, state } = self.applied();
-        let snapshot_id = last.map_or_else(|| "0".into(), |last| format!("{}-{}", last.leader_id, last.index));
-        let meta = SnapshotMeta { last_log_id: last, last_membership: membership, snapshot_id };
-        let build = || {
-            self.store.set_value(SNAPSHOT, &StoredSnapshot { meta, state })?;
-            self.snapshot()?.ok_or_else(|| io::Error::other("Raft snapshot is missing after it was written"))
-        };
-        build().map_err(|error| failed(ErrorVerb::Write, error))
+        let meta = SnapshotMeta { last_log_id: last, last_membership: membership };
+        self.store.set_value(SNAPSHOT, &StoredSnapshot { meta, state })?;
+        self.snapshot()?.ok_or_else(|| io::Error::other("Raft snapshot is missing after it was written"))
     }
 }

@@ -11,18 +11,21 @@ pub use failover::TICK;
 use super::failover::Exchange;
 use super::log::Store;
 use super::machine::{Machine, Publish};
-use super::message::{Beat, Departure, Message, Other, Reply, Request, Role, Status};
+use super::message::{Beat, Departure, Message, Other, RaftResult, Reply, Request, Role, Status};
 use super::network::{Channels, Network};
 use super::runtime::{Instant, JoinHandle, lock, sleep, spawn, timeout};
 use super::state::replicas::{Change, Relocation};
 use super::state::versioning::Withheld;
 use super::state::{Command, MemberId};
-use super::types::{Address, Identity, LogId, Metrics, Raft};
+use super::types::{Address, Identity, LogId, Metrics, Raft, Types};
 use crate::peers::Peer;
+use crate::replication::{AppendReply, SnapshotChunk, SnapshotReceiver};
 use crate::version::Range;
 use failover::Failover;
 use heartbeat::PeerStatus;
-use openraft::error::{ClientWriteError, RaftError};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::raft::SnapshotResponse;
 use openraft::{Config, ServerState, SnapshotPolicy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -86,6 +89,7 @@ pub struct Member<C: Channels> {
     makes_way: Arc<AtomicBool>,
     /// When a leader has last sent something.
     led: Arc<Mutex<Instant>>,
+    incoming_snapshot: Arc<Mutex<SnapshotReceiver>>,
 }
 
 /// A task that ends with whoever has started it.
@@ -103,6 +107,10 @@ impl Drop for Task {
     }
 }
 
+fn for_reply<T>(result: Result<T, impl ToString>) -> RaftResult<T> {
+    result.map_err(|error| error.to_string().into())
+}
+
 fn config(cluster: &str, pace: Timing) -> io::Result<Arc<Config>> {
     let milliseconds = |time: Duration| time.as_millis() as u64;
     let config = Config {
@@ -110,7 +118,6 @@ fn config(cluster: &str, pace: Timing) -> io::Result<Arc<Config>> {
         heartbeat_interval: milliseconds(pace.heartbeat),
         election_timeout_min: milliseconds(pace.election.0),
         election_timeout_max: milliseconds(pace.election.1),
-        install_snapshot_timeout: 10_000,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(pace.snapshot),
         replication_lag_threshold: 2 * pace.snapshot,
         max_in_snapshot_log_to_keep: pace.snapshot / 5,
@@ -154,6 +161,7 @@ impl<C: Channels> Member<C> {
             tickets: Arc::new(Mutex::new((starts, 0))),
             makes_way: Arc::default(),
             led: Arc::new(Mutex::new(Instant::now())),
+            incoming_snapshot: Arc::default(),
         };
         if let Some((host, port)) = member.identity.founder.clone() {
             member.initialize(Address { host, port }).await?;
@@ -162,7 +170,7 @@ impl<C: Channels> Member<C> {
     }
 
     fn metrics(&self) -> Metrics {
-        self.raft.metrics().borrow().clone()
+        self.raft.metrics().borrow_watched().clone()
     }
 
     /// Runs until this member was removed, or fails.
@@ -213,7 +221,9 @@ impl<C: Channels> Member<C> {
         match message.request {
             Request::Append(request) => {
                 *lock(&self.led) = Instant::now();
-                Reply::Append(self.raft.append_entries(request).await)
+                let requested = request.last_log_id();
+                let result = self.raft.append_entries(request).await;
+                Reply::Append(for_reply(result.map(|result| AppendReply::new(result, requested))))
             }
             Request::Vote(request) => {
                 let (term, last) = (request.vote.leader_id.term, request.last_log_id);
@@ -221,9 +231,9 @@ impl<C: Channels> Member<C> {
                 if answer.as_ref().is_ok_and(|answer| answer.last_log_id > last) {
                     self.stand_above(term).await;
                 }
-                Reply::Vote(answer)
+                Reply::Vote(for_reply(answer))
             }
-            Request::Snapshot(request) => Reply::Snapshot(self.raft.install_snapshot(request).await),
+            Request::Snapshot(chunk) => Reply::Snapshot(for_reply(self.receive_snapshot(chunk).await)),
             Request::Propose { command, within } => {
                 self.propose(&command, Duration::from_millis(within), is_session).await
             }
@@ -254,6 +264,18 @@ impl<C: Channels> Member<C> {
         }
     }
 
+    async fn receive_snapshot(&self, chunk: SnapshotChunk) -> io::Result<SnapshotResponse<Types>> {
+        let (leader_vote, own_vote) = (chunk.vote, self.metrics().vote);
+        // A former leader must not disturb the transfer of the current one.
+        if leader_vote < own_vote {
+            return Ok(SnapshotResponse::new(own_vote));
+        }
+        let Some(snapshot) = lock(&self.incoming_snapshot).receive(chunk)? else {
+            return Ok(SnapshotResponse::new(own_vote));
+        };
+        self.raft.install_full_snapshot(leader_vote, snapshot).await.map_err(io::Error::other)
+    }
+
     fn check_protocol(&self, other: MemberId, protocol: Range) -> Result<(), String> {
         let (me, accepted) =
             (self.identity.member, Range::accepted_at(self.machine.read(|state| state.cluster_version)));
@@ -280,7 +302,7 @@ impl<C: Channels> Member<C> {
         if is_silent && metrics.state != ServerState::Leader && !self.makes_way.load(Ordering::Relaxed) {
             // Each election begins a term. From a term that is further ahead the answers tell.
             for _ in (metrics.current_term..=term).take(2) {
-                let _ = self.raft.trigger().elect().await;
+                let _ = self.raft.trigger().elect(false).await;
             }
         }
     }
@@ -419,7 +441,7 @@ impl<C: Channels> Member<C> {
             member: me,
             node: peers.node,
             beat: self.beat(),
-            confirmed: metrics.millis_since_quorum_ack,
+            confirmed: metrics.last_quorum_acked.map(|at| openraft::Instant::elapsed(&*at).as_millis() as u64),
             snapshot: metrics.snapshot.map(|entry| entry.index),
             voters: self.voters().into_iter().collect(),
             others: peers.members.iter().filter(|peer| peer.member != me).map(other).collect(),
@@ -431,7 +453,7 @@ impl<C: Channels> Member<C> {
     }
 
     fn voters(&self) -> BTreeSet<MemberId> {
-        self.raft.metrics().borrow().membership_config.membership().voter_ids().collect()
+        self.raft.metrics().borrow_watched().membership_config.membership().voter_ids().collect()
     }
 
     fn depart(&self, departure: Departure) {

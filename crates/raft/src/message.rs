@@ -8,12 +8,9 @@ use super::types::{Address, LogId, Types};
 use crate::drift::Fingerprint;
 use crate::map::NodeId;
 use crate::peers::Peers;
+use crate::replication::{AppendReply, SnapshotChunk};
 use crate::version::{Range, Version};
-use openraft::error::{InstallSnapshotError, RaftError};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
-    VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, SnapshotResponse, VoteRequest, VoteResponse};
 use orochi_ipc::SizeLimits;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -41,8 +38,8 @@ pub struct Message {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Request {
     Append(AppendEntriesRequest<Types>),
-    Vote(VoteRequest<MemberId>),
-    Snapshot(InstallSnapshotRequest<Types>),
+    Vote(VoteRequest<Types>),
+    Snapshot(SnapshotChunk),
     /// A command for the leader, which whoever is asked finds within so many milliseconds.
     Propose {
         command: Command,
@@ -80,11 +77,14 @@ pub struct Switchover {
     pub target: Option<MemberId>,
 }
 
+/// The error is only for messages. Releases up to 0.5.0 send an object, and fail to parse our text, which has the same effect as an error.
+pub type RaftResult<T> = Result<T, serde_json::Value>;
+
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Reply {
-    Append(Result<AppendEntriesResponse<MemberId>, RaftError<MemberId>>),
-    Vote(Result<VoteResponse<MemberId>, RaftError<MemberId>>),
-    Snapshot(Result<InstallSnapshotResponse<MemberId>, RaftError<MemberId, InstallSnapshotError>>),
+    Append(RaftResult<AppendReply>),
+    Vote(RaftResult<VoteResponse<Types>>),
+    Snapshot(RaftResult<SnapshotResponse<Types>>),
     /// A command was carried out as this entry of the log.
     Applied {
         entry: LogId,

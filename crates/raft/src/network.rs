@@ -1,24 +1,24 @@
 //! openraft's network layer: RPCs to other members.
 
-use super::message::{Message, Reply, Request};
-use super::runtime::{JoinHandle, lock, spawn};
+use super::message::{Message, RaftResult, Reply, Request};
+use super::runtime::{lock, timeout};
 use super::state::MemberId;
-use super::types::{Address, Types};
+use super::types::{Address, Snapshot, Types, Vote};
+use crate::replication;
 use crate::version::Range;
-use openraft::error::{InstallSnapshotError, RPCError, RaftError, RemoteError, Unreachable};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
-    VoteResponse,
-};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::io;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// A member that could not be reached is tried again this much later.
 const RECONNECT_DELAY: Duration = Duration::from_millis(300);
+/// How often a request that awaits its reply checks whether the member has another route.
+const ROUTE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Carries messages to one member.
 pub trait Channel: Clone + Send + Sync + 'static {
@@ -50,9 +50,6 @@ type Open<C> = BTreeMap<MemberId, (Address, C)>;
 /// The relay, if there is one, and the address to connect to.
 type Hop = (Option<MemberId>, Address);
 
-/// An answer that is on its way.
-type PendingReply = JoinHandle<io::Result<Vec<u8>>>;
-
 /// The way to one of them.
 #[derive(Clone)]
 pub struct Route<C> {
@@ -68,8 +65,6 @@ pub struct Client<C: Channels> {
     network: Network<C>,
     hop: Hop,
     way: Route<C::Channel>,
-    /// What was asked last, and is not answered yet.
-    pending: Option<(Vec<u8>, PendingReply)>,
 }
 
 impl<C: Channels> Network<C> {
@@ -165,26 +160,50 @@ fn read(answer: &[u8]) -> io::Result<Reply> {
 }
 
 impl<C: Channels> Client<C> {
-    /// Asks the member something. A leader waits for an answer as long as for its next heartbeat, and asks the same again. It then gets the answer to the
-    /// first message: where answers take longer, there would never be one.
-    async fn ask(&mut self, request: Request) -> io::Result<Reply> {
-        let hop = self.network.next_hop(self.way.target, &self.hop.1);
-        // A member that has been removed keeps its last route.
-        if hop != self.hop && self.network.address_of(self.way.target).is_some() {
-            (self.way, self.pending) = (self.network.shared(self.way.target, &hop), None);
-            self.hop = hop;
+    /// Switches to the member's current route, and returns whether that differs. A removed member keeps its last one.
+    fn update_route(&mut self) -> bool {
+        let target = self.way.target;
+        let hop = self.network.next_hop(target, &self.hop.1);
+        if hop == self.hop || self.network.address_of(target).is_none() {
+            return false;
         }
-        let message = self.way.message(request)?;
-        let (_, answer) = match &mut self.pending {
-            Some(pending) if pending.0 == message => pending,
-            pending => {
-                let (channel, sent) = (self.way.channel.clone(), message.clone());
-                pending.insert((message, spawn(async move { channel.exchange(sent).await })))
+        self.way = self.network.shared(target, &hop);
+        self.hop = hop;
+        true
+    }
+
+    /// Waits until the reply arrives or the channel fails. openraft's timeout is one heartbeat interval, which a slow link would
+    /// never meet. The request is sent again as soon as the route changes, because a broken link is slow to fail.
+    async fn ask(&mut self, request: impl Fn() -> Request) -> io::Result<Reply> {
+        self.update_route();
+        loop {
+            let route = self.way.clone();
+            let mut reply = pin!(route.ask(request()));
+            loop {
+                match timeout(ROUTE_CHECK_INTERVAL, &mut reply).await {
+                    Ok(reply) => return reply,
+                    Err(_) if self.update_route() => break,
+                    Err(_) => {}
+                }
             }
-        };
-        let answer = answer.await;
-        self.pending = None;
-        read(&answer.map_err(io::Error::other)??)
+        }
+    }
+
+    async fn send_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: &Snapshot,
+    ) -> Result<SnapshotResponse<Types>, Unreachable<Types>> {
+        let mut response = SnapshotResponse::new(vote);
+        for chunk in replication::chunks(vote, snapshot, replication::CHUNK_BYTES) {
+            let reply = self.ask(|| Request::Snapshot(chunk.clone())).await.map_err(unreachable)?;
+            let Reply::Snapshot(result) = reply else { return Err(unexpected_reply()) };
+            response = remote_result(result)?;
+            if response.vote > vote {
+                break;
+            }
+        }
+        Ok(response)
     }
 }
 
@@ -193,58 +212,61 @@ impl<C: Channels> RaftNetworkFactory<Types> for Network<C> {
 
     async fn new_client(&mut self, target: MemberId, node: &Address) -> Self::Network {
         let hop = self.next_hop(target, node);
-        Client { network: self.clone(), way: self.shared(target, &hop), hop, pending: None }
+        Client { network: self.clone(), way: self.shared(target, &hop), hop }
     }
 }
 
-type RpcResult<T, E = openraft::error::Infallible> = Result<T, RPCError<MemberId, Address, RaftError<MemberId, E>>>;
-
-/// What a member has answered, as the consensus wants it.
-#[allow(clippy::result_large_err, reason = "the error is openraft's")]
-fn answer<T, E: std::error::Error>(target: MemberId, result: Result<T, RaftError<MemberId, E>>) -> RpcResult<T, E> {
-    result.map_err(|error| RPCError::RemoteError(RemoteError::new(target, error)))
+fn unreachable(error: impl ToString) -> Unreachable<Types> {
+    Unreachable::from_string(error)
 }
 
-fn unreachable(error: &io::Error) -> Unreachable {
-    Unreachable::new(error)
+fn remote_result<T>(result: RaftResult<T>) -> Result<T, Unreachable<Types>> {
+    result.map_err(unreachable)
 }
 
 /// The member was removed, or has an older version. Asking again at once would not help.
-fn strange() -> Unreachable {
-    unreachable(&io::Error::other("Raft reply does not match the request"))
+fn unexpected_reply() -> Unreachable<Types> {
+    unreachable("Raft reply does not match the request")
 }
 
-impl<C: Channels> RaftNetwork<Types> for Client<C> {
+impl<C: Channels> RaftNetworkV2<Types> for Client<C> {
+    type SnapshotData = Vec<u8>;
+
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
         _option: RPCOption,
-    ) -> RpcResult<AppendEntriesResponse<MemberId>> {
-        match self.ask(Request::Append(request)).await.map_err(|error| unreachable(&error))? {
-            Reply::Append(result) => answer(self.way.target, result),
-            _ => Err(strange().into()),
-        }
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
+        let reply = self.ask(|| Request::Append(request.clone())).await.map_err(unreachable)?;
+        let Reply::Append(result) = reply else { return Err(unexpected_reply().into()) };
+        Ok(remote_result(result)?.into_result(&request).ok_or_else(unexpected_reply)?)
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        request: InstallSnapshotRequest<Types>,
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _option: RPCOption,
-    ) -> RpcResult<InstallSnapshotResponse<MemberId>, InstallSnapshotError> {
-        match self.ask(Request::Snapshot(request)).await.map_err(|error| unreachable(&error))? {
-            Reply::Snapshot(result) => answer(self.way.target, result),
-            _ => Err(strange().into()),
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        tokio::select! {
+            biased;
+            closed = cancel => Err(closed.into()),
+            sent = self.send_snapshot(vote, &snapshot) => Ok(sent?),
         }
     }
 
-    async fn vote(&mut self, request: VoteRequest<MemberId>, _option: RPCOption) -> RpcResult<VoteResponse<MemberId>> {
-        match self.ask(Request::Vote(request)).await.map_err(|error| unreachable(&error))? {
-            Reply::Vote(result) => answer(self.way.target, result),
-            _ => Err(strange().into()),
-        }
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        _option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        let reply = self.ask(|| Request::Vote(request.clone())).await.map_err(unreachable)?;
+        let Reply::Vote(result) = reply else { return Err(unexpected_reply().into()) };
+        Ok(remote_result(result)?)
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(RECONNECT_DELAY))
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(RECONNECT_DELAY)))
     }
 }

@@ -1,7 +1,7 @@
 //! A member's async runtime: tokio, or in unit tests a simulation of time and process crashes.
 
 #[cfg(not(test))]
-pub use openraft::TokioRuntime as Runtime;
+pub use openraft_rt_tokio::TokioRuntime as Runtime;
 #[cfg(not(test))]
 pub use tokio::{
     spawn,

@@ -10,6 +10,7 @@ use crate::map::{ClusterMap, Node, NodeId};
 use crate::version::Version;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 
 /// The number of a server within the consensus. It is never given twice: a server that has lost its disk comes back as another member.
 pub type MemberId = u64;
@@ -107,6 +108,13 @@ pub enum Command {
         after: u64,
         command: Box<Command>,
     },
+}
+
+/// Only openraft's traces use this.
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
 }
 
 /// What has come of a command.

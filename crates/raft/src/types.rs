@@ -1,11 +1,12 @@
 //! A member's identity and address, and the type configuration for openraft.
 
+use super::machine::Machine;
 use super::runtime::Runtime;
 use super::state::{Command, MemberId, Outcome};
 use crate::peers::Peer;
+use openraft::type_config::alias;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::io::Cursor;
 
 /// Who this server is in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,10 +52,12 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
-pub type Raft = openraft::Raft<Types>;
-pub type Entry = openraft::Entry<Types>;
-pub type LogId = openraft::LogId<MemberId>;
-pub type Vote = openraft::Vote<MemberId>;
-pub type Membership = openraft::StoredMembership<MemberId, Address>;
-pub type Metrics = openraft::RaftMetrics<MemberId, Address>;
-pub type Storage<T> = Result<T, openraft::StorageError<MemberId>>;
+pub(crate) type Raft = openraft::Raft<Types, Machine>;
+pub type Entry = alias::EntryOf<Types>;
+pub type LogId = alias::LogIdOf<Types>;
+pub type Vote = alias::VoteOf<Types>;
+pub type Membership = alias::StoredMembershipOf<Types>;
+pub type Metrics = openraft::RaftMetrics<Types>;
+/// Its data is the state as JSON.
+pub type Snapshot = alias::SnapshotOf<Types, Vec<u8>>;
+pub type SnapshotMeta = alias::SnapshotMetaOf<Types>;

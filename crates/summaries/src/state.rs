@@ -82,7 +82,7 @@ impl State {
 
     /// The buffer follows these bytes.
     pub fn serialize(&self) -> Result<Vec<u8>> {
-        Ok(postcard::to_allocvec(&(FORMAT_VERSION, self))?)
+        Ok(postcard::to_vec(&(FORMAT_VERSION, self))?)
     }
 
     pub fn deserialize(bytes: &[u8]) -> Result<(Self, &[u8])> {

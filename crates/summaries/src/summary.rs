@@ -18,9 +18,15 @@ pub enum Summary {
     Candlestick(Candlestick),
 }
 
-impl From<postcard::Error> for Error {
-    fn from(_: postcard::Error) -> Self {
+impl<Read, Finish> From<postcard::DeserializerError<Read, Finish>> for Error {
+    fn from(_: postcard::DeserializerError<Read, Finish>) -> Self {
         Self::Malformed("truncated or invalid data")
+    }
+}
+
+impl<Write, Finish> From<postcard::SerializerError<Write, Finish>> for Error {
+    fn from(_: postcard::SerializerError<Write, Finish>) -> Self {
+        Self::Malformed("summary exceeds its size limit")
     }
 }
 
@@ -44,7 +50,7 @@ impl Summary {
     }
 
     pub fn encode(&self) -> Result<Vec<u8>> {
-        Ok(postcard::to_allocvec(&(FORMAT_VERSION, self))?)
+        Ok(postcard::to_vec(&(FORMAT_VERSION, self))?)
     }
 
     pub fn decode(stored: &[u8]) -> Result<Self> {

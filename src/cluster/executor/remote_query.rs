@@ -239,7 +239,7 @@ impl RemoteQuery {
             has_row_limit: self.row_limit.is_some(),
             key_is_array: self.key_filter.map(|filter| filter.is_array),
         };
-        let bytes = postcard::to_allocvec(&(self, layout)).unwrap_or_else(|_| malformed());
+        let bytes = postcard::to_vec(&(self, layout)).unwrap_or_else(|_| malformed());
         let bytes = build::constant(BuiltinType::Bytea.oid(), bytes);
         [NodeList::of([bytes].into_iter().chain(self.fallback.map(Ref::node))), NodeList::of(self.expressions())]
     }

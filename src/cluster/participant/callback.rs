@@ -95,7 +95,7 @@ pub fn serve() {
         let Callback { node, process, token, request, property, .. } = callback;
         let answer = match property.inspect(client::note_request) {
             Some(property) => {
-                let value = postcard::to_allocvec(&client_property(property).or_raise()).unwrap_or_default();
+                let value = postcard::to_vec(&client_property(property).or_raise()).unwrap_or_default();
                 Message::Deliver { process, token: (token >> 32) as u32, steps: BASE64_STANDARD.encode(value) }
             }
             None => Message::Answer { process, answer: token | u64::from(handler(request).or_raise()) },

@@ -168,7 +168,7 @@ impl Shares {
     fn try_take(&self) -> bool {
         let budget = budget();
         self.limit.store(budget, Relaxed);
-        self.taken.fetch_update(AcqRel, Relaxed, |taken| (taken < budget).then_some(taken + 1)).is_ok()
+        self.taken.try_update(AcqRel, Relaxed, |taken| (taken < budget).then_some(taken + 1)).is_ok()
     }
 
     /// The first session in the queue, and its ticket.

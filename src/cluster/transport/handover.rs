@@ -45,7 +45,7 @@ impl Released {
 
     /// The receiver may use them only if it is also granted the sender's share. Raises nothing.
     pub fn offer_to(&self, session: i32) {
-        if let Ok(payload) = postcard::to_allocvec(&self.0) {
+        if let Ok(payload) = postcard::to_vec(&self.0) {
             let _ = descriptor_passing::send(session, &payload, &self.1);
         }
     }

@@ -91,7 +91,7 @@ pub fn rest() {
         return;
     }
     let limit = shares::budget().div_ceil(2);
-    let join = |count: &AtomicU32| count.fetch_update(SeqCst, SeqCst, |n| (n < limit).then_some(n + 1)).is_ok();
+    let join = |count: &AtomicU32| count.try_update(SeqCst, SeqCst, |n| (n < limit).then_some(n + 1)).is_ok();
     MAY_KEEP_IDLE.set(AREA.get().is_some_and(join));
     if !MAY_KEEP_IDLE.get() {
         close_idle();

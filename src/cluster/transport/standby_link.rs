@@ -45,7 +45,7 @@ fn backoff(member: u64) -> Option<&'static AtomicI64> {
 fn claim_attempt(member: u64) -> bool {
     let now = workers::now();
     let extend = |until| (1..=now).contains(&until).then_some(now + BACKOFF_MICROS);
-    backoff(member).is_none_or(|slot| matches!(slot.fetch_update(Relaxed, Relaxed, extend), Ok(_) | Err(0)))
+    backoff(member).is_none_or(|slot| matches!(slot.try_update(Relaxed, Relaxed, extend), Ok(_) | Err(0)))
 }
 
 fn record_attempt<T>(member: u64, began: i64, outcome: Result<T, OrochiError>) -> Result<T, OrochiError> {

@@ -85,7 +85,8 @@ impl<T: Entry> Entries<T> {
         let Some(pipeline) = self.pipeline else { return };
         let (mut keys, mut values, mut origins, mut removed) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for (key, (entry, stored)) in self.cached {
-            let value = postcard::to_extend(&entry, vec![FORMAT]).map_err(|_| corrupt()).or_raise();
+            let mut value = vec![FORMAT];
+            postcard::to_extend(&entry, &mut value).map_err(|_| corrupt()).or_raise();
             if entry == T::default() {
                 removed.extend((!stored.is_empty()).then(|| stored_key::<T>(&key)));
             } else if value != stored {

@@ -50,7 +50,7 @@ impl Compressor {
         let length = match self {
             Self::Uncompressed => return Ok(page),
             Self::Snappy(encoder) => encoder.compress(&page, &mut out)?,
-            Self::Lz4 => lz4_flex::compress_into(&page, &mut out).map_err(io::Error::other)?,
+            Self::Lz4 => lz4_flex::block::compress_into(&page, &mut out).map_err(io::Error::other)?,
             Self::Zstd(encoder) => encoder.compress_to_buffer(&page, &mut out[..])?,
             Self::Gzip(level) => {
                 let mut encoder = flate2::write::GzEncoder::new(&mut out[..], *level);

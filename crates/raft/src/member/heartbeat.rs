@@ -74,7 +74,7 @@ impl<C: Channels> Member<C> {
         }
     }
 
-    /// openraft has no pre-vote. A member that cannot reach a majority would raise its term forever, and depose every leader that reaches it.
+    /// Members of earlier releases have no pre-vote. A member that cannot reach a majority would raise its term forever, and depose every leader that reaches it.
     fn may_campaign(&self) -> bool {
         self.reaches_majority(3 * self.pace.beat) && !self.makes_way.load(Ordering::Relaxed) && !self.should_not_lead()
     }

@@ -76,7 +76,8 @@ impl<C: Channels> Member<C> {
         goal.insert(me);
         let new = peers.members.iter().filter(|peer| membership.get_node(&peer.member).is_none());
         let new: BTreeMap<_, _> = new.map(|peer| (peer.member, Address::from(peer))).collect();
-        let gone: BTreeSet<_> = membership.learner_ids().filter(|learner| state.has_removed(*learner)).collect();
+        let gone: BTreeSet<_> =
+            membership.non_write_voter_ids().filter(|learner| state.has_removed(*learner)).collect();
         let mut joining = state.nodes.iter().filter(|node| !node.active).map(|node| node.member);
         if goal != voters {
             self.change(ChangeMembers::ReplaceAllVoters(goal)).await;
@@ -134,7 +135,7 @@ impl<C: Channels> Member<C> {
         }
     }
 
-    /// openraft has no leadership transfer, so the leader stops its heartbeats until another member is elected.
+    /// Members of earlier releases have no leadership transfer, so the leader stops its heartbeats until another member is elected.
     async fn make_way(&self, metrics: &Metrics) {
         if has_successor(metrics) {
             let config = self.raft.runtime_config();

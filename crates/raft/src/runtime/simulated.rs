@@ -1,7 +1,8 @@
 //! A deterministic single-threaded runtime whose clock advances when all tasks are idle. Tasks belong to processes,
 //! which can be killed.
 
-use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
+use openraft::{AsyncRuntime, OptionalSend};
+use openraft_rt_tokio::TokioRuntime;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -280,10 +281,18 @@ impl openraft::Instant for Instant {
     fn now() -> Self {
         Self::now()
     }
+
+    fn checked_add(&self, time: Duration) -> Option<Self> {
+        self.0.checked_add(time).map(Self)
+    }
+
+    fn checked_sub(&self, time: Duration) -> Option<Self> {
+        self.0.checked_sub(time).map(Self)
+    }
 }
 
 /// What openraft runs on.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Runtime;
 
 impl AsyncRuntime for Runtime {
@@ -294,9 +303,10 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = Elapsed;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = Timeout<T>;
     type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
-    type OneshotSender<T: OptionalSend> = <TokioRuntime as AsyncRuntime>::OneshotSender<T>;
-    type OneshotReceiver<T: OptionalSend> = oneshot::Receiver<T>;
-    type OneshotReceiverError = oneshot::error::RecvError;
+    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
+    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
+    type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
+    type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 
     fn spawn<T>(future: T) -> JoinHandle<T::Output>
     where
@@ -331,7 +341,11 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::thread_rng()
     }
 
-    fn oneshot<T: OptionalSend>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>) {
-        TokioRuntime::oneshot()
+    fn new(_threads: usize) -> Self {
+        Self
+    }
+
+    fn block_on<F: Future<Output = T>, T>(&mut self, _future: F) -> T {
+        unreachable!("simulations start with `run`")
     }
 }

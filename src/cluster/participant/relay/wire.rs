@@ -21,7 +21,7 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 fn encode(value: &impl Serialize) -> String {
-    BASE64_STANDARD.encode(postcard::to_allocvec(value).unwrap_or_default())
+    BASE64_STANDARD.encode(postcard::to_vec(value).unwrap_or_default())
 }
 
 fn malformed() -> OrochiError {

@@ -93,7 +93,7 @@ pub fn supervise(map: &ClusterMap) {
 fn start(shared: &Forwarder, database: impl FnOnce() -> Oid) {
     let now = workers::now();
     let postpone = |next| (next <= now).then_some(now + RETRY_INTERVAL.as_micros() as i64);
-    if shared.next_start.fetch_update(SeqCst, SeqCst, postpone).is_ok() {
+    if shared.next_start.try_update(SeqCst, SeqCst, postpone).is_ok() {
         let argument = database().to_u32().into();
         let is_started = WorkerSpec { kind: "orochi notifier", function: "orochi_notifier_main", argument }.start_now();
         if !shared.lacks_slot.swap(!is_started, SeqCst) && !is_started {

@@ -58,7 +58,7 @@ impl Session {
             let leave = |old: u32| Some(if old & !ANNOUNCED == 1 { 0 } else { old - 1 });
             match (self.counted.contains(bucket), wanted.contains(bucket)) {
                 (false, true) => drop(count.fetch_add(1, SeqCst)),
-                (true, false) => drop(count.fetch_update(SeqCst, SeqCst, leave)),
+                (true, false) => drop(count.try_update(SeqCst, SeqCst, leave)),
                 _ => {}
             }
         }

@@ -33,7 +33,7 @@ pub fn sending_lock() -> Lock {
 /// Returns once every transaction that commits from now on will consider the subscription.
 pub fn subscribe(node: NodeId, channels: Channels) {
     let add = |old: u64| Some((old & !channels.0).wrapping_add(1 << BUCKETS));
-    word(node).map(|word| word.fetch_update(SeqCst, SeqCst, add));
+    word(node).map(|word| word.try_update(SeqCst, SeqCst, add));
     sending_lock().wait_for_holders();
 }
 

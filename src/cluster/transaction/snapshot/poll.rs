@@ -50,7 +50,7 @@ pub enum Request {
 
 impl Request {
     pub fn to_sql(&self) -> String {
-        let text = BASE64_STANDARD.encode(postcard::to_allocvec(self).unwrap_or_default());
+        let text = BASE64_STANDARD.encode(postcard::to_vec(self).unwrap_or_default());
         format!("SELECT orochi_internal.snapshot_request('{text}')")
     }
 

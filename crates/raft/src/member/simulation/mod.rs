@@ -367,7 +367,7 @@ fn leader_steps_down_while_an_entry_is_replicated() {
         let leader = lock(&world).servers[&1].member.clone().unwrap();
         let next = leader.metrics().last_log_index.map(|index| index + 1);
         let command = Command::CreateShards { group: "second".into(), shards: 1 };
-        let _pending = leader.raft.client_write_ff(command).await.unwrap();
+        leader.raft.client_write_ff(command, None).await.unwrap();
         let metrics = leader.raft.wait(None).log_index_at_least(next, "the entry").await.unwrap();
         assert!(metrics.state == ServerState::Leader && !leader::has_successor(&metrics));
         leader.answer(Message::local(Request::StepDown)).await;

@@ -17,7 +17,7 @@ pub struct Oracle {
     versions: BTreeMap<MemberId, u64>,
     /// The nodes and shards of each version.
     maps: BTreeMap<u64, ClusterMap>,
-    last_vote: Vote,
+    last_vote: Option<Vote>,
     pub elections: u64,
 }
 
@@ -25,8 +25,8 @@ impl Oracle {
     /// Somebody sends entries as the leader.
     pub fn leads(&mut self, vote: Vote) {
         assert!(vote.committed, "a candidate sends entries");
-        if self.last_vote < vote {
-            self.last_vote = vote;
+        if self.last_vote < Some(vote) {
+            self.last_vote = Some(vote);
             self.elections += 1;
         }
     }
