@@ -4,7 +4,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-PACKAGE = "duckdb==2.0.0"
+PACKAGE = "duckdb==2.0.1"
 CACHE = Path(__file__).parents[2] / ".build" / "duckdb"
 
 

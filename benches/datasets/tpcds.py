@@ -13,7 +13,7 @@ from pathlib import Path
 from benches.datasets.place import DATA
 
 #: The extension belongs to one version of DuckDB, which need not be the one that takes part in races.
-PACKAGES = ["duckdb==1.5.5", "duckdb-extension-tpcds==1.5.5"]
+PACKAGES = ["duckdb==2.0.0", "duckdb-extension-tpcds==2.0.0"]
 #: Where the packages are kept between runs.
 CACHE = Path(__file__).parents[2] / ".build" / "tpcds"
 #: Names of the files beside the tables' own.
