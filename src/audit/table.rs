@@ -10,7 +10,6 @@ use crate::pg::transaction::subtransaction;
 use crate::pg::types::varlena;
 use crate::pg::{LockMode, OpenRel, server, spi};
 use pgrx::datum::DatumWithOid;
-use std::convert::Infallible;
 
 pgrx::extension_sql_file!("schema.sql", name = "audit_log", requires = ["internal_schema"]);
 
@@ -81,6 +80,6 @@ pub fn for_each(mut visit: impl FnMut(Event)) {
     let Ok(()) = row_scan::for_each_row(table.rel(), snapshot.snap(), None, |values, _| {
         // SAFETY: the first column is text NOT NULL, and the scan holds the row.
         serde_json::from_slice(unsafe { varlena::bytes(values[0]) }).into_iter().for_each(&mut visit);
-        Ok::<_, Infallible>(())
+        Ok::<_, !>(())
     });
 }

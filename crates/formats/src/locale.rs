@@ -39,7 +39,7 @@ fn with_ascii_sign(text: &str) -> String {
         _ => c,
     };
     let text: String = text.chars().map(narrow).collect();
-    let negated = text.strip_prefix('(').and_then(|rest| rest.strip_suffix(')')).or(text.strip_suffix('-'));
+    let negated = text.strip_circumfix('(', ')').or(text.strip_suffix('-'));
     match negated {
         Some(digits) if digits.starts_with(|c: char| c.is_ascii_digit()) => format!("-{digits}"),
         _ => text,

@@ -218,7 +218,7 @@ impl Wide {
         if magnitude == 0 {
             return Some(0);
         }
-        let estimate = ((128 - magnitude.leading_zeros() as i32) * 1233) >> 12;
+        let estimate = (magnitude.bit_width() as i32 * 1233) >> 12;
         Some((estimate - i32::from(magnitude < power(estimate)?) - self.scale) >> 2)
     }
 

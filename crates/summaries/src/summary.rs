@@ -35,7 +35,7 @@ pub fn validate(type_name: &str, stored: &[u8]) -> Result<()> {
     if type_name == "timevector" {
         return timevector::points(stored).map(drop);
     }
-    (Summary::decode(stored)?.type_name() == type_name).then_some(()).ok_or(Error::Malformed("summary of another type"))
+    (Summary::decode(stored)?.type_name() == type_name).ok_or(Error::Malformed("summary of another type"))
 }
 
 impl Summary {

@@ -79,7 +79,7 @@ pub fn parse_number(name: &'static str, text: &str) -> Result<Option<f32>, Fault
 /// Parses the text format.
 pub fn parse<E: Element>(text: &str) -> Result<Vec<E>, Fault> {
     let syntax = |detail| Fault::Syntax { name: E::TYPE, text: text.to_owned(), detail };
-    let inner = trim(text).strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let inner = trim(text).strip_circumfix('[', ']');
     let inner = inner.ok_or_else(|| syntax("The value must be enclosed in square brackets, as in [1,2,3]."))?;
     if trim(inner).is_empty() {
         return Err(Fault::Empty { name: E::TYPE });

@@ -32,7 +32,7 @@ const WAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The standby in a value of `synchronous_standby_names` that Orochi has written.
 pub fn named_standby() -> Option<MemberId> {
-    replication::setting(STANDBY_NAMES).strip_prefix("FIRST 1 (\"orochi_")?.strip_suffix("\")")?.parse().ok()
+    replication::setting(STANDBY_NAMES).strip_circumfix("FIRST 1 (\"orochi_", "\")")?.parse().ok()
 }
 
 pub struct Executor {

@@ -137,7 +137,7 @@ fn await_batch(batch: u64) -> Result<(), OrochiError> {
         return Err(OrochiError::OperationFailed { what, sqlstate, detail, hint: Some(hint) });
     }
     // Only cancelling a long queue displaces the history this quickly.
-    is_known.then_some(()).ok_or_else(|| OrochiError::OperationFailed {
+    is_known.ok_or_else(|| OrochiError::OperationFailed {
         what: "shard moves were cancelled".into(),
         sqlstate: cancelled,
         detail: "They are no longer in the history.".into(),

@@ -67,7 +67,7 @@ fn unlist(name: &str) -> Result<(), OrochiError> {
     for node in &map.nodes {
         exists |= !node_query::run(&map, node.id, UNLIST, &[name])?.is_empty();
     }
-    exists.then_some(()).ok_or_else(|| OrochiError::NoSuchObject {
+    exists.ok_or_else(|| OrochiError::NoSuchObject {
         what: format!("restore point \"{name}\" does not exist"),
         hint: "orochi.restore_points lists them.",
     })

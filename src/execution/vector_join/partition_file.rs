@@ -65,7 +65,7 @@ impl ColumnBuffer {
         out.push(self.scale.is_some().into());
         let Some(scale) = self.scale else { return out.extend_from_slice(&self.bytes) };
         let (low, high) = bounds(&self.words);
-        let planes = (64 - high.abs_diff(low).leading_zeros()).div_ceil(8);
+        let planes = high.abs_diff(low).bit_width().div_ceil(8);
         out.extend([scale, planes as u8]);
         out.extend(low.to_le_bytes());
         for plane in 0..planes {

@@ -58,7 +58,7 @@ pub struct Refresh {
 
 /// An older snapshot would miss rows that were written without an invalidation.
 pub fn require_read_committed(aggregate: &Aggregate) -> Result<(), OrochiError> {
-    (snapshot::isolation() == Isolation::Statement).then_some(()).ok_or_else(|| {
+    (snapshot::isolation() == Isolation::Statement).ok_or_else(|| {
         let what = format!("cannot materialize continuous aggregate {} at this isolation level", aggregate.name());
         unsupported(what, "The transaction's snapshot may miss committed rows.", "Use READ COMMITTED.")
     })

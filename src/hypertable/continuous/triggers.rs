@@ -68,7 +68,7 @@ pub fn are_installed(aggregate: &Aggregate) -> bool {
 }
 
 pub fn require(aggregate: &Aggregate) -> Result<(), OrochiError> {
-    are_installed(aggregate).then_some(()).ok_or_else(|| OrochiError::OperationFailed {
+    are_installed(aggregate).ok_or_else(|| OrochiError::OperationFailed {
         what: format!("could not refresh continuous aggregate {}", aggregate.name()),
         sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
         detail: "Its invalidation triggers were dropped, or are not restored yet.".into(),

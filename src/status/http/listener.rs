@@ -9,7 +9,6 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -82,7 +81,7 @@ async fn accept(socket: TcpListener, routes: Arc<Routes>, lifetime: Duration) {
 async fn serve(stream: TcpStream, routes: Arc<Routes>) -> hyper::Result<()> {
     let service = service_fn(move |request: hyper::Request<hyper::body::Incoming>| {
         let routes = routes.clone();
-        async move { Ok::<_, Infallible>(routes.respond(&request.into_parts().0).await) }
+        async move { Ok::<_, !>(routes.respond(&request.into_parts().0).await) }
     });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(MAX_HEADER_BYTES);

@@ -177,7 +177,7 @@ impl Exponents {
         if exceptions * MAX_EXCEPTIONS > count {
             return usize::MAX;
         }
-        let width = if count == 0 { 0 } else { u64::BITS - (max.wrapping_sub(min) as u64).leading_zeros() };
+        let width = if count == 0 { 0 } else { (max.wrapping_sub(min) as u64).bit_width() };
         count * width as usize + exceptions * 80
     }
 }

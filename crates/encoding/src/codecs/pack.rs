@@ -19,7 +19,7 @@ pub(crate) const MAX_WIDTH: u8 = 64;
 /// How many bits a number needs.
 #[inline]
 pub(crate) fn width_of(value: u64) -> u8 {
-    (u64::BITS - value.leading_zeros()) as u8
+    value.bit_width() as u8
 }
 
 /// Bytes that `count` numbers of `width` bits take.

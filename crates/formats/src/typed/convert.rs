@@ -83,7 +83,7 @@ impl Converter {
     #[inline]
     pub(super) fn cast<'a>(&self, raw: &'a str, declared: &Declared, column: &ColumnType) -> Option<Converted<'a>> {
         let (casts, from) = (self.casts.as_deref()?, declared.natural_type(raw)?);
-        let text = raw.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(raw);
+        let text = raw.strip_circumfix('"', '"').unwrap_or(raw);
         let is_escaped = text.len() < raw.len() && text.contains('\\');
         (!(is_escaped || column.is_temporal() && declared.is_number())).then(|| cast::assign(casts, text, from, column))
     }

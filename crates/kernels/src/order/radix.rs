@@ -20,7 +20,7 @@ fn distribute(items: &mut [u64], scratch: &mut [u64], interrupt: fn()) {
     interrupt();
     let varying = items.iter().fold(0, |bits, item| bits | (item ^ items[0]));
     let bits = (items.len().ilog2() + 1).min(MAX_DIGIT_BITS);
-    let (shift, mask) = ((64 - varying.leading_zeros()).saturating_sub(bits), (1 << bits) - 1);
+    let (shift, mask) = (varying.bit_width().saturating_sub(bits), (1 << bits) - 1);
     let digit = |item: u64| (item >> shift) as usize & mask;
     let mut ends = vec![0u32; mask + 1];
     items.iter().for_each(|item| ends[digit(*item)] += 1);

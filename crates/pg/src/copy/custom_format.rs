@@ -70,7 +70,7 @@ impl Statement {
                 (pg_sys::ROLE_PG_WRITE_SERVER_FILES, "pg_write_server_files", "to a file or S3")
             }
         };
-        server::has_privileges_of(role.into()).then_some(()).ok_or_else(|| OrochiError::OperationFailed {
+        server::has_privileges_of(role.into()).ok_or_else(|| OrochiError::OperationFailed {
             what: format!("permission denied to COPY {action}"),
             sqlstate: pgrx::PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE,
             detail: format!("Only roles with privileges of the \"{name}\" role may COPY {action}."),

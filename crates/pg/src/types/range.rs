@@ -44,7 +44,7 @@ pub unsafe fn parse(kind: Oid, text: &CStr, parse_bound: &mut dyn FnMut(&CStr) -
     if range == kind {
         return next_range(&mut text.to_bytes()).map(Datum::from);
     }
-    let (mut rest, mut ranges) = (text.to_bytes().strip_prefix(b"{")?.strip_suffix(b"}")?, Vec::new());
+    let (mut rest, mut ranges) = (text.to_bytes().strip_circumfix(b"{", b"}")?, Vec::new());
     while !rest.is_empty() {
         ranges.push(next_range(&mut rest)?);
         rest = rest.strip_prefix(b",").unwrap_or(rest);

@@ -50,7 +50,7 @@ impl State {
     }
 
     fn require_active(&self, node: NodeId) -> Result<(), Refusal> {
-        self.active().any(|known| known.node.id == node).then_some(()).ok_or(Refusal::NoSuchNode { node })
+        self.active().any(|known| known.node.id == node).ok_or(Refusal::NoSuchNode { node })
     }
 
     fn enqueue(&mut self, moves: &[Move], at: i64) -> Result<(), Refusal> {

@@ -66,7 +66,7 @@ fn flatten(inner: &str) -> String {
 
 /// Rewrites an array constructor if `rest` starts with a cast, which is consumed.
 fn cast_elements(inner: &str, rest: &mut &str) -> Option<String> {
-    let list = inner.strip_prefix("ARRAY[")?.strip_suffix(']').filter(|_| separators(inner, "]").len() == 1)?;
+    let list = inner.strip_circumfix("ARRAY[", ']').filter(|_| separators(inner, "]").len() == 1)?;
     let (kind, after) = rest.strip_prefix("::")?.split_once("[]").filter(|(kind, _)| !kind.contains([')', '\'']))?;
     *rest = after;
     let mut start = 0;

@@ -23,7 +23,7 @@ const IS_OWN_VERSION: &str = "CASE WHEN age(xmin) < 2147483647 THEN pg_xact_stat
 pub type Tid = (u32, u16);
 
 pub fn parse_tid(text: &str) -> Option<Tid> {
-    let (block, offset) = text.strip_prefix('(')?.strip_suffix(')')?.split_once(',')?;
+    let (block, offset) = text.strip_circumfix('(', ')')?.split_once(',')?;
     Some((block.parse().ok()?, offset.parse().ok()?))
 }
 

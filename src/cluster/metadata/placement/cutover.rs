@@ -226,7 +226,7 @@ pub fn has_committed(running: &Move) -> bool {
     let mut is_found = false;
     let Ok(()) = row_scan::for_each_row(table.rel(), Snap::latest(), None, |values, _| {
         is_found |= values.first() == Some(&running.token().into());
-        Ok::<_, std::convert::Infallible>(())
+        Ok::<_, !>(())
     });
     table.unlock(lock);
     is_found

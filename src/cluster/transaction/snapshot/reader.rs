@@ -207,7 +207,7 @@ pub fn extend(snapshot: Snap, tables: impl FnOnce() -> Tables) -> Result<(), Oro
         }
         Ok(())
     };
-    with_partial(snapshot.label(), catch_up).unwrap_or_else(|| tables.are_internal().then_some(()).ok_or_else(outdated))
+    with_partial(snapshot.label(), catch_up).unwrap_or_else(|| tables.are_internal().ok_or_else(outdated))
 }
 
 /// Repeats an attempt to take a snapshot until it has a result.

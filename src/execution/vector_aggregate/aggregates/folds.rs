@@ -121,7 +121,7 @@ impl Accumulator for Folds {
                 let add = |row| {
                     regression::add(&mut states[members.of(row) as usize], double(y.get(row)), double(x.get(row)))
                 };
-                return rows.iter().all(add).then_some(()).ok_or(OrochiError::FloatOverflow);
+                return rows.iter().all(add).ok_or(OrochiError::FloatOverflow);
             }
             Fold::IntervalSum | Fold::IntervalAverage => {
                 for row in rows.iter() {
@@ -149,7 +149,6 @@ impl Accumulator for Folds {
         }
         match self.fold {
             Fold::Regression(_) => regression::merge(&mut self.regressions()[group], &other.map(double))
-                .then_some(())
                 .ok_or(OrochiError::FloatOverflow)?,
             Fold::IntervalSum | Fold::IntervalAverage => self.add_interval(group, other[0], [other[1], other[2]]),
             _ => self.add_bits(group, other[0], other[1]),

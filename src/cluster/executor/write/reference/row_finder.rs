@@ -53,7 +53,7 @@ impl<'r> RowFinder<'r> {
             },
             None => self.locate(text, remaining).is_some_and(|tid| writer.find_at(tid)),
         };
-        exists.then_some(()).ok_or_else(|| OrochiError::OperationFailed {
+        exists.ok_or_else(|| OrochiError::OperationFailed {
             what: format!("copies of reference table \"{}\" differ", self.table.name()),
             sqlstate: PgSqlErrorCode::ERRCODE_DATA_CORRUPTED,
             detail: "A row that the coordinator has modified does not exist on this node.".into(),
