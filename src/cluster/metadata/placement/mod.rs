@@ -139,6 +139,8 @@ fn check_shards(table: &Table, version: Option<u64>) -> Result<(), OrochiError> 
         detail,
         hint: Some(if map.is_some() {
             "Check orochi.shard_status(), and restore the node from a backup."
+        } else if server::in_recovery() {
+            "A new standby has no cluster map until it has joined the cluster. Retry, or connect to the primary."
         } else {
             RESUME_HINT
         }),
