@@ -121,6 +121,8 @@ fn config(cluster: &str, pace: Timing) -> io::Result<Arc<Config>> {
         snapshot_policy: SnapshotPolicy::LogsSinceLast(pace.snapshot),
         replication_lag_threshold: 2 * pace.snapshot,
         max_in_snapshot_log_to_keep: pace.snapshot / 5,
+        // A former leader would campaign as it starts, whatever `may_campaign` says, and could depose its successor.
+        enable_leader_restore: Some(false),
         ..Config::default()
     };
     config.validate().map(Arc::new).map_err(io::Error::other)
@@ -441,7 +443,6 @@ impl<C: Channels> Member<C> {
             member: me,
             node: peers.node,
             beat: self.beat(),
-            confirmed: metrics.last_quorum_acked.map(|at| openraft::Instant::elapsed(&*at).as_millis() as u64),
             snapshot: metrics.snapshot.map(|entry| entry.index),
             voters: self.voters().into_iter().collect(),
             others: peers.members.iter().filter(|peer| peer.member != me).map(other).collect(),

@@ -195,8 +195,6 @@ pub struct Status {
     /// `None` as long as it joins.
     pub node: Option<NodeId>,
     pub beat: Beat,
-    /// Milliseconds since most members have confirmed this leader.
-    pub confirmed: Option<u64>,
     pub snapshot: Option<u64>,
     pub voters: Vec<MemberId>,
     /// Including standbys and witnesses.

@@ -374,3 +374,36 @@ fn leader_steps_down_while_an_entry_is_replicated() {
         assert!(matches!(leader.metrics().current_leader, Some(2 | 3)));
     });
 }
+
+/// Waits for a leader whose log another voter has, and returns its term and port.
+async fn elected_leader(world: &Shared) -> (u64, u16) {
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let world = lock(world);
+        for (port, server) in &world.servers {
+            let Some(member) = &server.member else { continue };
+            let metrics = member.metrics();
+            if metrics.state == ServerState::Leader && leader::has_successor(&metrics) {
+                return (metrics.current_term, *port);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_restarted_leader_does_not_depose_its_successor() {
+    let world = Arc::new(Mutex::new(World::new(1, SERVERS)));
+    simulated::run(async move {
+        start_cluster(&world).await;
+        settle(&world).await;
+        // Within a term, the higher member ID wins, so several members take a turn.
+        for _ in 0..6 {
+            let (_, former) = elected_leader(&world).await;
+            kill(&world, former, false);
+            let successor = elected_leader(&world).await;
+            start(&world, former);
+            sleep(Duration::from_secs(10)).await;
+            assert_eq!(elected_leader(&world).await, successor);
+        }
+    });
+}
