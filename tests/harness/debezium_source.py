@@ -29,8 +29,9 @@ TYPES = {
     "json": _JSON, "jsonb": _JSON, "jsonpath": ["$.a[*]"], "xml": ["<a>b</a>", "YWJj"], "bit(1)": ["0", "1"],
     "bit(10)": ["0000000000", "0100000101"], "bit(24)": ["111101010101110111010111"], "varbit": ["101", "00101", ""], "varbit(12)": ["101", "00101"],
     "inet": ["192.0.2.1/24", "2001:db8::1"], "cidr": ["192.0.2.0/24"], "macaddr": ["08:00:2b:01:02:03"], "macaddr8": ["08:00:2b:01:02:03:04:05"],
-    "point": ["(1.5,-2)"], "line": ["{1,2,3}"], "lseg": ["[(0,0),(1,1)]"], "box": ["(1,1),(0,0)"], "path": ["[(0,0),(1,1)]"],
-    "polygon": ["((0,0),(1,1),(1,0))"], "circle": ["<(0,0),2>"], "tsvector": ["a:1 fat:2B"], "tsquery": ["a & !b"],
+    "point": ["(1.5,-2)"], "line": ["{1,2,3}"], "lseg": ["[(0,0),(1,1)]"], "box": ["(1,1),(0,0)", "(1e300,0.1),(-2,-7)"],
+    "path": ["[(0,0),(1,1)]", "((0,0),(1,1),(0,0))", "((3,4))"], "polygon": ["((0,0),(1,1),(1,0))", "((3,4))"],
+    "circle": ["<(0,0),2>"], "tsvector": ["a:1 fat:2B"], "tsquery": ["a & !b"],
     **{f"{name}range": ["empty", "[1,5)"] for name in ("int4", "int8", "num")}, **{f"{name}range": ["[2025-01-01,)"] for name in ("date", "ts", "tstz")},
     **{f"{name}multirange": ["{}", "{[1,5)}"] for name in ("int4", "int8", "num")},
     **{f"{name}multirange": ["{[2025-01-01,)}"] for name in ("date", "ts", "tstz")},
@@ -44,12 +45,14 @@ _EXTREMES = [
     *((name, kind, values) for kind in _DATES for name, values in (
         ("infinite", ["infinity", "-infinity"]), ("ancient", ["0044-03-15 BC"]), ("distant", ["12345-01-01"]))),
     ("midnight", "time", ["24:00"]), ("special", "numeric", ["NaN", "Infinity", "-Infinity"]), ("special", "numeric(10,2)", ["NaN"]),
-    ("nested", "int[]", ["{{1,2},{3,4}}"]), ("shifted", "int[]", ["[0:1]={1,2}"]), ("large", "money", ["92233720368547758.07"])]
+    ("nested", "int[]", ["{{1,2},{3,4}}"]), ("shifted", "int[]", ["[0:1]={1,2}"]), ("large", "money", ["92233720368547758.07"]),
+    ("closed", "polygon", ["((0,0),(1,1),(1,0),(0,0))"])]
 #: Values that are stored out of line.
 _TOASTED = {
     **{kind: f"left({LARGE}, 3000)" for kind in ("text", "varchar", "bytea", "xml", "citext")}, "jsonb": f"to_jsonb(left({LARGE}, 3000))",
     "hstore": "hstore('a', repeat('b', 3000))", "numeric": "repeat('7', 6000)", "varbit": "repeat('1', 30000)", "vector": "array_fill(1, '{900}')",
     "tsvector": "repeat('a', 2000) || ' ' || repeat('b', 2000)", "pair": "ROW(1, repeat('b', 3000))",
+    "path": "path(polygon(300, circle '<(0,0),9>'))",
     **{f"{kind}[]": f"array_fill('{TYPES[kind][-1 if kind == 'bytea' else 0]}'::{kind}, '{{2500}}')" for kind in (
         "text", "int2", "int4", "int8", "float8", "bool", "uuid", "numeric(10,2)", "date", "timestamp", "timestamptz", "jsonb", "bytea")}}
 

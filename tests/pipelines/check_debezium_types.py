@@ -16,7 +16,7 @@ WORKERS = 36
 #: Debezium drops the lower bounds of arrays without a trace, so only a notice at creation says so.
 UNDETECTABLE = ["shifted int[]"]
 #: What Debezium alters or omits even with the recommended settings, besides arrays of other types than these.
-LOSSY = r"timetz|varbit.*|int2vector|oidvector|(ancient|distant) .*|toasted (varbit|vector)"
+LOSSY = r"timetz|varbit.*|int2vector|oidvector|(ancient|distant) .*|toasted (varbit|vector|path)|closed polygon"
 EXACT_ARRAYS = r"(bool|int\d|float\d|numeric.*|text|varchar.*|bytea|date|timestamptz|uuid|jsonb?|inet|hstore|int4range|toasted (text|int4|uuid))\[]"
 
 

@@ -4,6 +4,7 @@ import base64
 import json
 import random
 import signal
+import struct
 import time
 
 import psycopg2
@@ -90,6 +91,14 @@ def logical(name, kind="int64", **parameters):
     return {"type": kind, "name": f"io.debezium.{name}" if "." in name else f"org.apache.kafka.connect.data.{name}", "parameters": parameters}
 
 
+def shape(coordinates, **extensions):
+    """A geometric value as Debezium 3.7 sends it: a line string, or a polygon with one ring, in well-known binary."""
+    header = struct.pack("<BII", 1, 3, 1) if extensions["type"] in ("box", "polygon") else struct.pack("<BI", 1, 2)
+    points = struct.pack(f"<I{len(coordinates)}d", len(coordinates) // 2, *coordinates)
+    return {"wkb": encoded(header + points), "srid": None, "extensions": extensions}
+
+
+GEOMETRY = logical("data.geometry.Geometry", "struct")
 #: Column type, schema, value in the event, and the same as a literal.
 TYPES = [
     ("date", logical("time.Date"), 19782, "2024-02-29"), ("date", logical("Date"), -719163, "0001-12-31 BC"),
@@ -111,6 +120,15 @@ TYPES = [
     ("timestamptz", logical("time.ZonedTimestamp", "string"), "-0043-03-15T00:00:00Z", "0044-03-15 00:00+00 BC"), ("bit(1)", {"type": "boolean"}, True, "1"),
     ("sparsevec", logical("data.SparseDoubleVector", "struct"), {"dimensions": 9, "vector": [[1, 1.5]]}, "{1:1.5}/9"),
     ("box[]", {"type": "array", "items": {"type": "bytes"}}, [encoded(b"(1,1),(0,0)"), None], "{(1,1),(0,0);NULL}"),
+    ("date", logical("time.Date"), 2146033979, "infinity"), ("timestamp", logical("time.MicroTimestamp"), 2**63 - 1, "infinity"),
+    ("timestamp", logical("time.MicroTimestamp"), -2**63, "-infinity"),
+    ("line", logical("data.geometry.Line", "struct"), {"a": 1.0, "b": 2.0, "c": 3.0}, "{1,2,3}"),
+    ("circle", logical("data.geometry.Circle", "struct"), {"center": {"x": 0.5, "y": 1}, "radius": 2.0}, "<(0.5,1),2>"),
+    ("lseg", GEOMETRY, shape([0, 0, 1, 0.1], type="lseg"), "[(0,0),(1,0.1)]"),
+    ("path", GEOMETRY, shape([0, 0, 1, 1], type="path", closed="true"), "((0,0),(1,1))"),
+    ("path", GEOMETRY, shape([0, 0, 1, 1], type="path", closed="false"), "[(0,0),(1,1)]"),
+    ("box", GEOMETRY, shape([2, 1, 2, 0, 0, 0, 0, 1, 2, 1], type="box"), "(2,1),(0,0)"),
+    ("polygon", GEOMETRY, shape([0, 0, 1, 1, 1, 0, 0, 0], type="polygon"), "((0,0),(1,1),(1,0))"),
     ("date[]", {"type": "array", "items": logical("time.Date")}, [1, None], "{1970-01-02,NULL}"), ("date", logical("time.Date"), None, None),
 ]
 

@@ -64,6 +64,9 @@ fn classify(kind: Type, depth: usize) -> ColumnType {
                 "vector" | "halfvec" => ColumnType::Vector,
                 "sparsevec" => ColumnType::SparseVector,
                 "geometry" | "geography" => ColumnType::Geometry,
+                "line" | "lseg" | "box" | "path" | "polygon" | "circle" if catalog::is_builtin(base.oid) => {
+                    ColumnType::Shape
+                }
                 "ltree" | "isbn" => ColumnType::Other,
                 _ => ColumnType::Opaque,
             },

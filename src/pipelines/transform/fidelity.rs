@@ -115,8 +115,10 @@ impl<'m> Fidelity<'m> {
     pub fn finish(mut self) -> Warnings {
         for watched in std::mem::take(&mut self.watched) {
             let column = &self.mapping.target.columns[watched.column];
-            let may_be_omitted =
-                matches!(watched.class, ColumnType::Opaque | ColumnType::Composite(_) | ColumnType::Array { .. });
+            let may_be_omitted = matches!(
+                watched.class,
+                ColumnType::Opaque | ColumnType::Shape | ColumnType::Composite(_) | ColumnType::Array { .. }
+            );
             match watched.is_missing {
                 Some(true) if watched.is_by_name && (column.is_default_null || may_be_omitted) => {
                     self.warn("missing", &column.name, "events have no field for it. Check the connector's include.unknown.datatypes, or map the column to DEFAULT");
@@ -167,6 +169,7 @@ impl Watched<'_> {
                 ColumnType::Vector
                     | ColumnType::SparseVector
                     | ColumnType::Geometry
+                    | ColumnType::Shape
                     | ColumnType::Bits { .. }
                     | ColumnType::Numeric { scale: None, .. }
             ),
@@ -182,7 +185,10 @@ impl Watched<'_> {
         };
         let is_unsupported = self.is_enum
             || self.has_domain_elements
-            || matches!(self.class.scalar(), ColumnType::Opaque | ColumnType::Composite(_) | ColumnType::Bits { .. });
+            || matches!(
+                self.class.scalar(),
+                ColumnType::Opaque | ColumnType::Shape | ColumnType::Composite(_) | ColumnType::Bits { .. }
+            );
         let is_binary_decimal = !has_text_decimals
             && !matches!(declared, Declared::String | Declared::Float | Declared::Real | Declared::Integer);
         Some(match (BuiltinType::of(self.scalar), self.class.scalar()) {
@@ -204,6 +210,9 @@ impl Watched<'_> {
             }
             (Some(BuiltinType::Varbit), _) => {
                 "Debezium does not send the length of a bit string, so leading zeros may differ"
+            }
+            (_, ColumnType::Shape) if raw.contains("polygon") => {
+                "Debezium does not say whether a polygon repeats its first point, so such a last point may be missing"
             }
             (Some(BuiltinType::TimeTz), _) => "Debezium converts times to UTC, and drops fractional seconds in arrays",
             (_, ColumnType::Interval) if !raw.contains('"') => {

@@ -142,6 +142,7 @@ impl Annotation {
             Self::Connect(Logical::Point) => (8, 0),
             Self::Connect(Logical::Geometry) => (9, 0),
             Self::Connect(Logical::SparseVector) => (10, 0),
+            Self::Connect(Logical::Shape) => (11, 0),
         }
     }
 
@@ -159,6 +160,7 @@ impl Annotation {
             8 => Logical::Point,
             9 => Logical::Geometry,
             10 => Logical::SparseVector,
+            11 => Logical::Shape,
             _ => return None,
         }))
     }

@@ -34,6 +34,8 @@ pub enum ColumnType {
         length: Option<i32>,
     },
     Point,
+    /// The other geometric types. Before version 3.7, Debezium sends them like an opaque one.
+    Shape,
     /// PostGIS.
     Geometry,
     Hstore,

@@ -169,6 +169,9 @@ impl Converter {
                 return Ok(cast::assign(casts, &logical.decode(raw)?, SqlType::Numeric, column)?.into_owned().into());
             }
             (Logical::Point, ColumnType::Geometry, _) => return Logical::Geometry.decode(raw).map(Cow::Owned),
+            (Logical::Geometry, ..) if *column != ColumnType::Geometry && super::shapes::is_shape(raw) => {
+                return Logical::Shape.decode(raw).map(Cow::Owned);
+            }
             (Logical::Duration(unit), _, Some(hints)) => hints.check_interval(raw, unit)?,
             _ => {}
         }

@@ -48,7 +48,7 @@ impl Converter {
                 if may_be_json && is_json(text) { Ok(text.into()) } else { item.to_json() }
             }
             (_, ColumnType::Json) => item.to_decoded_json(),
-            (Tag::Object, ColumnType::Point | ColumnType::Geometry | ColumnType::SparseVector) => {
+            (Tag::Object, ColumnType::Point | ColumnType::Shape | ColumnType::Geometry | ColumnType::SparseVector) => {
                 self.unnamed_struct(item, column)
             }
             (Tag::Object, _) if column.is_number() => self.unnamed_struct(item, column),

@@ -1,6 +1,7 @@
 //! The logical types of Kafka Connect and Debezium, decoded into PostgreSQL's input syntax.
 
 use super::epoch::{self, Number, Unit};
+use super::shapes;
 use crate::json;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::{Deserialize, Serialize};
@@ -20,12 +21,18 @@ pub enum Logical {
     Time(Unit),
     Timestamp(Unit),
     Duration(Unit),
-    Decimal { scale: i32 },
+    Decimal {
+        scale: i32,
+    },
     VariableScaleDecimal,
-    Bits { length: i32 },
+    Bits {
+        length: i32,
+    },
     Point,
     Geometry,
     SparseVector,
+    /// A geometric type other than `point`.
+    Shape,
 }
 
 impl Logical {
@@ -50,6 +57,7 @@ impl Logical {
             "Bits" => Self::Bits { length: parameter("length").unwrap_or(UNLIMITED_BITS) },
             "geometry.Point" => Self::Point,
             "geometry.Geometry" | "geometry.Geography" => Self::Geometry,
+            "geometry.Line" | "geometry.Circle" => Self::Shape,
             "SparseVector" | "SparseDoubleVector" => Self::SparseVector,
             _ => return None,
         })
@@ -91,6 +99,7 @@ impl Logical {
                 let srid = member("srid").filter(|srid| *srid != "null").map(|srid| format!("SRID={srid};"));
                 Some(hex(srid.unwrap_or_default(), &binary(member("wkb")?)?))
             }
+            Self::Shape => shapes::decode(raw),
             Self::SparseVector => {
                 // Pairs in JSON, and records in Avro.
                 #[derive(Deserialize)]
@@ -107,13 +116,13 @@ impl Logical {
     }
 }
 
-/// Recognizes the numbers that Debezium sends for infinite values. Those of dates differ between snapshot and stream.
+/// Recognizes the numbers that Debezium sends for infinite values. They differ between its versions, and between snapshot and stream.
 pub(super) fn infinity(number: &str, unit: Unit) -> Option<&'static str> {
     match (number, unit) {
-        ("9223372036825200000", _)
+        ("9223372036825200000" | "9223372036854775807", _)
         | ("9223372036825200", Unit::Milliseconds)
-        | ("-2147472692" | "-622191234", Unit::Days) => Some("infinity"),
-        ("-9223372036832400000", _)
+        | ("-2147472692" | "-622191234" | "2146033979", Unit::Days) => Some("infinity"),
+        ("-9223372036832400000" | "-9223372036854775808", _)
         | ("-9223372036832400", Unit::Milliseconds)
         | ("-2147472691" | "-625821272", Unit::Days) => Some("-infinity"),
         _ => None,

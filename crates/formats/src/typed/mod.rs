@@ -14,6 +14,7 @@ mod logical;
 mod node;
 mod schemaless;
 mod schemas;
+mod shapes;
 mod temporal;
 
 pub use cast::{Casts, SqlType};

@@ -12,12 +12,13 @@ impl Hints {
         Ok(Some(Declared::Logical(match (column, raw.as_bytes().first()) {
             (ColumnType::Json, Some(b'"')) => return Ok(Some(Declared::String)),
             (ColumnType::Point, Some(b'{')) => Logical::Point,
+            (ColumnType::Shape, Some(b'{')) => Logical::Shape,
             (ColumnType::Geometry, Some(b'{')) => Logical::Geometry,
             (ColumnType::SparseVector, Some(b'{')) => Logical::SparseVector,
             (ColumnType::Bits { length }, Some(b'"')) if is_base64() => {
                 Logical::Bits { length: length.unwrap_or(UNLIMITED_BITS) }
             }
-            (ColumnType::Opaque | ColumnType::Composite(_), Some(b'"'))
+            (ColumnType::Opaque | ColumnType::Shape | ColumnType::Composite(_), Some(b'"'))
                 if self.binary_handling_mode.as_deref().is_none_or(|mode| mode == "bytes") && is_base64() =>
             {
                 return Ok(Some(Declared::Binary));
@@ -57,7 +58,7 @@ impl Hints {
                 Converter::new(ColumnType::Hstore).convert(text, &Declared::Unknown)?.map(Into::into)
             }
             (ColumnType::Bytea, _) => self.bytes(text)?.map(|bytes| logical::bytea(&bytes)),
-            (ColumnType::Opaque | ColumnType::Composite(_), _) => {
+            (ColumnType::Opaque | ColumnType::Shape | ColumnType::Composite(_), _) => {
                 self.bytes(text)?.and_then(|bytes| String::from_utf8(bytes).ok()).filter(|text| !text.contains('\0'))
             }
             _ => None,
