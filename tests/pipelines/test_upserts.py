@@ -124,6 +124,7 @@ TYPES = [
     ("timestamp", logical("time.MicroTimestamp"), -2**63, "-infinity"),
     ("line", logical("data.geometry.Line", "struct"), {"a": 1.0, "b": 2.0, "c": 3.0}, "{1,2,3}"),
     ("circle", logical("data.geometry.Circle", "struct"), {"center": {"x": 0.5, "y": 1}, "radius": 2.0}, "<(0.5,1),2>"),
+    ("text", GEOMETRY, {"wkb": encoded(b"\1\2"), "srid": 4326, "extensions": None}, "SRID=4326;0102"),
     ("lseg", GEOMETRY, shape([0, 0, 1, 0.1], type="lseg"), "[(0,0),(1,0.1)]"),
     ("path", GEOMETRY, shape([0, 0, 1, 1], type="path", closed="true"), "((0,0),(1,1))"),
     ("path", GEOMETRY, shape([0, 0, 1, 1], type="path", closed="false"), "[(0,0),(1,1)]"),

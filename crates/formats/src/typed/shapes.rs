@@ -35,7 +35,8 @@ pub(super) fn is_shape(raw: &str) -> bool {
 }
 
 fn member<'a>(raw: &'a str, path: &[&str]) -> Option<&'a str> {
-    path.iter().try_fold(raw, |parent, name| json::descend(parent, &[(*name).into()]).ok().flatten())
+    let path = Vec::from_iter(path.iter().map(|name| name.to_string()));
+    json::descend(raw, &path).ok().flatten().filter(|value| *value != "null")
 }
 
 /// The points of a line string, or of a polygon with one ring, in well-known binary.
