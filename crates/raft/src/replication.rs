@@ -60,7 +60,7 @@ struct ChunkMeta {
 
 pub(crate) fn chunks(vote: Vote, snapshot: &Snapshot, chunk_bytes: usize) -> impl Iterator<Item = SnapshotChunk> {
     let SnapshotMeta { last_log_id, last_membership } = snapshot.meta.clone();
-    // The releases serialize the same state differently, so the ID also names the sender.
+    // Another leader may serialize the same state differently, so the ID also names the sender.
     let snapshot_id = format!("{vote}-{}", last_log_id.map_or(0, |last| last.index));
     let meta = ChunkMeta { last_log_id, last_membership, snapshot_id };
     snapshot.snapshot.chunks(chunk_bytes).enumerate().map(move |(number, data)| {

@@ -84,9 +84,14 @@ impl<C: Channels> Member<C> {
         let mut relocations = lock(&self.relocations);
         self.machine.read(|state| relocations.retain(|_, relocation| state.awaits(relocation)));
         let peers = self.machine.read(|state| state.peers(self.identity.member)).members;
-        let agreed = peers.iter().map(|peer| (peer.member, Address::from(peer)));
+        let mut agreed = Vec::from_iter(peers.iter().map(|peer| (peer.member, Address::from(peer))));
+        if agreed.is_empty() {
+            // A member that was removed before it had applied anything can only ask those that its log names.
+            let membership = self.metrics().membership_config;
+            agreed.extend(membership.nodes().map(|(member, address)| (*member, address.clone())));
+        }
         let pending = relocations.iter().map(|(member, relocation)| (*member, relocation.address.clone()));
-        agreed.chain(pending).filter(|(member, _)| *member != self.identity.member).collect()
+        agreed.into_iter().chain(pending).filter(|(member, _)| *member != self.identity.member).collect()
     }
 
     /// One from a session supersedes all that are known here, whatever the clocks say.
