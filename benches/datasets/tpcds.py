@@ -18,6 +18,8 @@ PACKAGES = ["duckdb==2.0.0", "duckdb-extension-tpcds==2.0.0"]
 CACHE = Path(__file__).parents[2] / ".build" / "tpcds"
 #: Names of the files beside the tables' own.
 DEFINITIONS, QUERIES = "definitions.json", "queries.json"
+#: DuckDB's quotients of decimals are floats. Q78 has 23.00 / 40, whose float is just below 0.575, and would be rounded to 0.57.
+DECIMAL_ROUNDING = "CREATE MACRO round(value, digits := 0) AS system.main.round(value::DECIMAL(18, 9), digits)"
 
 #: Foreign keys that the queries join by, and that a heap is usually given indexes for.
 INDEXES = [
@@ -100,10 +102,10 @@ def load(connection, schema, method, scale, indexes="all"):
 
 
 def for_duckdb(scale):
-    """Statements that make and fill the tables in DuckDB, whose division of integers is to be PostgreSQL's."""
+    """Statements that create and fill the tables in DuckDB, and make it divide integers and round as PostgreSQL does."""
     made = [statement for table, (columns, _, path) in definitions(scale).items()
             for statement in (f"CREATE TABLE {table} ({columns})", f"COPY {table} FROM '{path}' (FORMAT csv, HEADER, ALLOW_QUOTED_NULLS false)")]
-    return ["SET integer_division = true", *made]
+    return ["SET integer_division = true", DECIMAL_ROUNDING, *made]
 
 
 if __name__ == "__main__":
