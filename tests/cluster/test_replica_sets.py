@@ -10,7 +10,7 @@ from harness import audit, process, settings
 from harness.machines import CONFIG, control, create_standby, frozen
 from harness.server import Server
 from harness.session import perform
-from harness.trio import attempt
+from harness.trio import attempt, await_true
 
 pytestmark = [pytest.mark.deadline, pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")]
 
@@ -123,6 +123,22 @@ def test_isolated_primary_is_fenced(trio):
     assert attempt(standby, "SELECT orochi.resume_node()").rows == [("node 1 is active",)]
     standby.query("INSERT INTO t VALUES (3)")
     await_finding(standby, "orochi_ctl create-standby")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("role", ["primary", "standby"])
+def test_resume_right_after_the_quorum_is_lost(trio, role):
+    """The witness's last heartbeat is still recent, but its vote is gone."""
+    primary, standby, witness = trio
+    survivor, lost = (primary, standby) if role == "primary" else (standby, primary)
+    configure(standby, "orochi.failover_timeout", "1h")
+    lost.crash()
+    await_true(survivor, "SELECT count(*) = 2 FROM orochi.replication_status() WHERE reachable")
+    survivor.query("SELECT pg_promote() WHERE pg_is_in_recovery()")
+    witness.crash()
+    assert attempt(survivor, "SELECT orochi.resume_node()").rows == [("node 1 is active",)]
+    assert survivor.query("SELECT role, is_here FROM orochi.replication_status()") == [("primary", "t")]
+    assert attempt(survivor, "UPDATE t SET id = 2").status == "UPDATE 1"
 
 
 @pytest.mark.slow

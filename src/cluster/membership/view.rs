@@ -63,6 +63,12 @@ pub fn answers(status: &Status, member: MemberId) -> bool {
         && !status.others.iter().any(|other| other.member == member && other.trouble.is_some())
 }
 
+/// Whether every member that [`answers`] has done so within this time.
+pub fn is_confirmed_within(status: &Status, time: Duration) -> bool {
+    let answering = status.others.iter().filter(|other| answers(status, other.member));
+    answering.filter_map(|other| other.heard.as_ref()).all(|(_, ago)| Duration::from_millis(*ago) < time)
+}
+
 /// Whether the voters that pass a test are a majority.
 pub fn is_majority(status: &Status, test: impl Fn(MemberId) -> bool) -> bool {
     2 * status.voters.iter().filter(|voter| test(**voter)).count() > status.voters.len()

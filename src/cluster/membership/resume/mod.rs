@@ -12,6 +12,7 @@ pub use record::{note_departure, register};
 use super::changes::{self, not_written, own_address};
 use super::directory::{Directory, Identity};
 use super::types::Address;
+use super::view;
 use crate::audit;
 use crate::cluster::failover::fence;
 use crate::cluster::failover::fence::peers::Role;
@@ -170,8 +171,13 @@ impl Resumption {
     }
 
     /// `None` if the cluster's state is still unclear.
-    fn attempt(&self, is_last: bool) -> Result<Option<String>, OrochiError> {
+    fn attempt(&self, since_call: Duration) -> Result<Option<String>, OrochiError> {
         let (node, servers) = (self.node, self.survey());
+        // A heartbeat from before the call may be that of a lost server, and would count towards a quorum that is gone.
+        let mut statuses = servers.iter().filter_map(|(_, it)| it.member.as_ref());
+        if !statuses.all(|(_, status)| view::is_confirmed_within(status, since_call)) {
+            return Ok(None);
+        }
         let own = Description::of_this_server()?;
         let is_primary = |server: &Description| server.role() == Some(Role::Primary);
         if is_primary(&own) && own.has_quorum_without(None) {
@@ -199,6 +205,7 @@ impl Resumption {
             };
             it.has_quorum_without(None) || it.member.as_ref().is_some_and(is_starting)
         };
+        let is_last = since_call > DETECTION_TIME;
         if !is_last && servers.iter().any(is_unclear) { Ok(None) } else { self.refound().map(Some) }
     }
 
@@ -277,11 +284,11 @@ fn resume(host: Option<&str>, port: Option<i32>) -> Result<String, OrochiError> 
     })?;
     let mut resumption = Resumption { node, record, address: Address::default(), moved: Intent::read().addresses };
     resumption.find_address(&own, host, port)?;
-    let until = Instant::now() + DETECTION_TIME;
-    changes::wait_for(until + protocol::STEP_TIMEOUT, || {
+    let called_at = Instant::now();
+    changes::wait_for(called_at + DETECTION_TIME + protocol::STEP_TIMEOUT, || {
         let cluster = || Directory::default().identity().ok().map(|identity| identity.cluster);
         let before = cluster();
-        match resumption.attempt(Instant::now() > until) {
+        match resumption.attempt(called_at.elapsed()) {
             // A concurrent call on another node has founded the cluster.
             Err(_) if cluster() != before && !is_outdated() => Ok(None),
             result => result,
