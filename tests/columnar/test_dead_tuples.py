@@ -1,9 +1,12 @@
 """Scans skip the storage tuples that the mover has left behind, and the mover removes them."""
 
+import random
+
 import pytest
 
 from harness import process, settings, twins
 from harness.session import blocks, ok
+from harness.vectorized import PARALLEL, configure
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar tables")
 
@@ -11,6 +14,7 @@ ROWS = 30_000
 TOTALS = "SELECT " + ", ".join(f"(SELECT ARRAY[count(*), sum(id), sum(k)] FROM {table})" for table in ("h_t", "c_t"))
 SUM = "SELECT sum(k) FROM c_t"
 SERIAL = {"max_parallel_workers_per_gather": 0}
+NO_INDEXES = "SET enable_indexscan = off; SET enable_bitmapscan = off"
 
 
 def create(server, options=""):
@@ -62,6 +66,55 @@ def test_scans_skip_known_tuples(make_server, copies, is_sorted):
     ok(old, "COMMIT")
     ok(writer, "CALL orochi.columnar_compact('c_t')")
     assert blocks_of_scans() < fresh + 90
+
+
+def test_selective_scans_ignore_other_tombstones(make_server):
+    server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off"})
+    session = create(server)
+    ok(session, "CALL orochi.columnar_compact('c_t')")
+    ok(session, NO_INDEXES)
+    query = f"{SUM} WHERE id BETWEEN 1 AND 3000"
+    expected = ok(session, query)
+    fresh = blocks(session, query)
+    # Small statements leave a tombstone for each row.
+    server.query("DO 'BEGIN FOR i IN 10000 .. 14000 LOOP DELETE FROM c_t WHERE id = 2 * i; END LOOP; END'")
+    assert blocks(session, query) < fresh + 10
+    assert ok(session, query) == expected
+
+
+@pytest.mark.slow(unless="^id$")
+@pytest.mark.parametrize("order", ["id", "id DESC", "k"])
+def test_selective_scans_share_known_tombstones(make_server, order):
+    """Each scan updates a part of the session's cache, which later scans of other parts and parallel workers use."""
+    chosen = random.Random(settings.SEED)
+    server = make_server(config={"orochi.mover_enabled": "off"})
+    writer = create(server, f"SELECT orochi.columnar_set_options('c_t', order_by => '{order}')")
+    ok(writer, "CALL orochi.columnar_compact('c_t')")
+    serial, parallel, old = (server.connect(options=SERIAL) for _ in range(3))
+    configure(parallel, PARALLEL)
+    for reader in (serial, parallel, old):
+        ok(reader, NO_INDEXES)
+    ok(old, "BEGIN ISOLATION LEVEL REPEATABLE READ")
+    for step in range(settings.size(30, 1000)):
+        ok(writer, f"BEGIN; CALL change({chosen.randrange(ROWS)}, 40)")
+        # Bulk tombstones.
+        first = chosen.randrange(ROWS)
+        for table in ("h_t", "c_t"):
+            ok(writer, f"DELETE FROM {table} WHERE id BETWEEN {first} AND {first + 2000} AND id % 5 = 0")
+        for reader in (writer, serial, parallel, old):
+            column, end = chosen.choice([("id", ROWS), ("k", 1000)])
+            low = chosen.randrange(end)
+            condition = f"{column} BETWEEN {low} AND {low + chosen.choice([0, end // 20, end // 2])}"
+            (heap, columnar), = ok(reader, TOTALS.replace("_t)", f"_t WHERE {condition})"))
+            assert columnar == heap, (step, condition)
+        ok(writer, chosen.choice(["COMMIT", "COMMIT", "ROLLBACK"]))
+        if step % 10 == 9:
+            totals(old)
+            ok(old, "COMMIT")
+            ok(writer, "CALL orochi.columnar_compact('c_t')")
+            totals(serial)
+            totals(parallel)
+            ok(old, "BEGIN ISOLATION LEVEL REPEATABLE READ")
 
 
 def test_older_snapshots_do_not_use_newer_tombstones(make_server):

@@ -464,11 +464,11 @@ impl StripeCursor {
         filter: &mut impl Filter,
         forward: bool,
     ) -> Result<Self, OrochiError> {
-        let dead = tombstone_cache::of_stripe(store, &stripe, snapshot.for_metadata())?;
         let range = slice.of(stripe.footer().vector_count());
         let count = range.len();
         let mut vectors = Vec::from_iter(range.map(|vector| vector as u32));
         filter.narrow_vectors(store, &stripe, &mut vectors)?;
+        let dead = tombstone_cache::of_vectors(store, &stripe, &vectors, snapshot.for_metadata())?;
         let skipped = (count - vectors.len()) as u64;
         filter.note_vectors(0, skipped);
         counters::add(Counter::VectorsSkipped, skipped);

@@ -142,6 +142,13 @@ impl TombstoneSet {
         self.0.get(start..end).unwrap_or_default()
     }
 
+    /// A copy with `words`, in any order, instead of those that overlap a range of rows.
+    pub fn with_replaced(&self, rows: RangeInclusive<u64>, words: &[Word]) -> Self {
+        let start = self.0.partition_point(|(word, _)| *word < rows.start() / 64);
+        let end = self.0.partition_point(|(word, _)| *word <= rows.end() / 64);
+        [&self.0[..start], words, &self.0[end..]].concat().into()
+    }
+
     /// True if the row is marked.
     #[inline]
     pub fn contains(&self, row: RowNumber) -> bool {
@@ -186,5 +193,13 @@ mod unit {
             assert!(words.flat_map(rows_of_word).map(|row| row.0).eq(within()), "{first}");
         }
         assert!((0..5000).all(|row| set.contains(RowNumber(row)) == rows.contains(&row)));
+    }
+
+    #[test]
+    fn replacing_keeps_the_other_words() {
+        let set = TombstoneSet::from(vec![(0, 1), (1, 2), (2, 4), (4, 8)]);
+        assert_eq!(set.with_replaced(64..=255, &[(3, 1), (1, 1), (3, 2)]).words(), [(0, 1), (1, 1), (3, 3), (4, 8)]);
+        assert_eq!(set.with_replaced(192..=255, &[]).words(), set.words());
+        assert!(set.with_replaced(0..=256, &[]).is_empty());
     }
 }

@@ -17,6 +17,7 @@ use crate::pg::compat;
 use crate::pg::error::OrochiError;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::transaction::snapshot_stamp::SnapshotStamp;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 /// Rows of a stripe with a single tombstone of another transaction, all visible to one snapshot.
@@ -80,6 +81,37 @@ fn recall(stripe: &OpenStripe, snapshot: Snap) -> Option<Rc<TombstoneSet>> {
 
 /// A set with those live rows of the stripe whose tombstones the snapshot sees. It may also have other deleted rows.
 pub fn of_stripe(store: &Store, stripe: &OpenStripe, snapshot: Snap) -> Result<Rc<TombstoneSet>, OrochiError> {
+    of_rows(store, stripe, Some(stripe.meta.first_row..=stripe.meta.last_row), snapshot)
+}
+
+/// Like [`of_stripe`], but it may lack the rows of other vectors, so that a selective scan does not pay for changes elsewhere.
+pub fn of_vectors(
+    store: &Store,
+    stripe: &OpenStripe,
+    vectors: &[u32],
+    snapshot: Snap,
+) -> Result<Rc<TombstoneSet>, OrochiError> {
+    if vectors.len() == stripe.footer().vector_count() {
+        return of_stripe(store, stripe, snapshot);
+    }
+    let mut first = u64::MAX;
+    let mut last = 0;
+    for vector in vectors {
+        let bounds = stripe.row_bounds(store, *vector)?;
+        first = first.min(*bounds.start());
+        last = last.max(*bounds.end());
+    }
+    let rows = if vectors.is_empty() { None } else { Some(first..=last) };
+    of_rows(store, stripe, rows, snapshot)
+}
+
+/// Reads the tombstones of at least `rows`. The cache keeps what it has for the stripe's other rows.
+fn of_rows(
+    store: &Store,
+    stripe: &OpenStripe,
+    rows: Option<RangeInclusive<u64>>,
+    snapshot: Snap,
+) -> Result<Rc<TombstoneSet>, OrochiError> {
     if store.is_index() {
         return Ok(Rc::default());
     }
@@ -87,12 +119,14 @@ pub fn of_stripe(store: &Store, stripe: &OpenStripe, snapshot: Snap) -> Result<R
     let Some(mut pages) = page::Reader::new(store.relation(), snapshot).filter(|_| !compat::snapshots_expire()) else {
         return Ok(Rc::new(TombstoneSet::of_stripe(store, &stripe.meta, snapshot)));
     };
-    let first = RowNumber(stripe.meta.first_row);
-    let last = RowNumber(stripe.meta.last_row);
+    let Some(rows) = rows else { return Ok(Rc::default()) };
+    // Whole words, so that each cached word is either replaced or kept.
+    let first = RowNumber((rows.start() & !63).max(stripe.meta.first_row));
+    let last = RowNumber((rows.end() | 63).min(stripe.meta.last_row));
     let [single, bulk] = ranges::tombstones(first, last);
     let known = recall(stripe, snapshot).unwrap_or_default();
     let mut keys = Keys::default();
-    keys.read(store, single, known.words())?;
+    keys.read(store, single, known.around(first.0..=last.0))?;
     if metapage::stable_fields(store.table()).has_bulk_tombstones {
         keys.read(store, bulk, &[])?;
     }
@@ -109,8 +143,8 @@ pub fn of_stripe(store: &Store, stripe: &OpenStripe, snapshot: Snap) -> Result<R
     });
 
     let mut dead = known;
-    if committed != dead.words() {
-        dead = Rc::new(committed.into());
+    if committed != dead.around(first.0..=last.0) {
+        dead = Rc::new(dead.with_replaced(first.0..=last.0, &committed));
         remember(store, stripe.meta.blob.id, dead.clone(), snapshot);
     }
     if uncached.is_empty() {
