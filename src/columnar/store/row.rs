@@ -58,6 +58,7 @@ pub fn insert(store: &Store, row: RowNumber, image: &[u8], cid: Cid, first: Firs
 }
 
 /// Number of parts of the row whose first part this is.
+#[inline]
 pub fn part_count(first: View<'_>) -> u32 {
     first.payload().first_chunk::<4>().map_or(1, |n| u32::from_le_bytes(*n))
 }
@@ -143,10 +144,16 @@ pub fn with_image<T>(
     read: impl FnOnce(&[u8]) -> T,
 ) -> Result<T, OrochiError> {
     let payload = first.payload().get(4..).ok_or_else(|| corrupted(store, row))?;
-    Ok(match part_count(first) {
-        ..=1 => read(payload),
-        parts => read(&collect(store, row, payload, parts)?),
-    })
+    let collected;
+    let image = match part_count(first) {
+        ..=1 => payload,
+        parts => {
+            collected = collect(store, row, payload, parts)?;
+            &collected
+        }
+    };
+    // With a single call, the compiler inlines `read`.
+    Ok(read(image))
 }
 
 /// The whole image of a row of several parts.

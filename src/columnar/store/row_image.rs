@@ -71,23 +71,22 @@ impl Layout {
         let nulls = if has_nulls { image.get(NULLS..start)? } else { &[] };
         let mut end = 0;
         for column in if has_nulls { &self.columns } else { &self.steps } {
-            if column.number >= count {
-                if column.wanted {
-                    each(column.number, Field::Missing);
+            let field = if column.number >= count {
+                Field::Missing
+            } else if has_nulls && nulls.get(column.number / 8)? >> (column.number % 8) & 1 == 0 {
+                Field::Null
+            } else {
+                let from = column.from.filter(|_| !has_nulls).unwrap_or(end);
+                let value = column.value(data, from)?;
+                end = value.end;
+                if !column.wanted {
+                    continue;
                 }
-                continue;
-            }
-            if has_nulls && nulls.get(column.number / 8)? >> (column.number % 8) & 1 == 0 {
-                if column.wanted {
-                    each(column.number, Field::Null);
-                }
-                continue;
-            }
-            let from = column.from.filter(|_| !has_nulls).unwrap_or(end);
-            let value = column.value(data, from)?;
-            end = value.end;
+                Field::Value(data.get(value)?)
+            };
+            // With a single call, the compiler inlines `each`.
             if column.wanted {
-                each(column.number, Field::Value(data.get(value)?));
+                each(column.number, field);
             }
         }
         Some(())

@@ -360,6 +360,7 @@ impl RowSink for StoredRows {
         }
     }
 
+    #[inline]
     fn end_row(&mut self) -> Result<bool, OrochiError> {
         self.rows.len += 1;
         self.failed.take().map_or(Ok(self.rows.has_capacity()), Err)

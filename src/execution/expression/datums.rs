@@ -267,34 +267,39 @@ impl Gatherer {
     }
 
     /// Appends a value in its heap tuple format.
-    #[inline]
+    #[inline(always)]
     pub fn push_stored(&mut self, value: &[u8]) -> Result<(), OrochiError> {
-        let word = match (self.kind, value) {
-            (Kind::Truth, [0]) => {
-                self.rows += 1;
-                return Ok(());
-            }
-            (Kind::Truth, _) => {
-                self.truth.insert(self.rows);
-                self.rows += 1;
-                return Ok(());
-            }
-            (Kind::Word(_) | Kind::Float4 | Kind::Float8, _) => match *value {
-                [byte] => i64::from(byte as i8),
-                [a, b] => i16::from_le_bytes([a, b]).into(),
-                [a, b, c, d] => i32::from_le_bytes([a, b, c, d]).into(),
-                _ => value.first_chunk().map_or(0, |word| i64::from_le_bytes(*word)),
-            },
-            (Kind::Numeric | Kind::Bytes(Physical::Varlena { .. }), [header, ..])
-                if header & 3 == 2 || *header == 1 =>
-            {
-                return self.push_toasted(value);
-            }
-            _ => return self.push_image(value),
+        if !matches!(self.kind, Kind::Word(_) | Kind::Float4 | Kind::Float8) {
+            return self.push_stored_bytes(value);
+        }
+        let word = match *value {
+            [byte] => i64::from(byte as i8),
+            [a, b] => i16::from_le_bytes([a, b]).into(),
+            [a, b, c, d] => i32::from_le_bytes([a, b, c, d]).into(),
+            _ => value.first_chunk().map_or(0, |word| i64::from_le_bytes(*word)),
         };
         self.rows += 1;
         self.words.push(word);
         Ok(())
+    }
+
+    /// For the kinds that are not held as words.
+    fn push_stored_bytes(&mut self, value: &[u8]) -> Result<(), OrochiError> {
+        match (self.kind, value) {
+            (Kind::Truth, _) => {
+                if value != [0] {
+                    self.truth.insert(self.rows);
+                }
+                self.rows += 1;
+                Ok(())
+            }
+            (Kind::Numeric | Kind::Bytes(Physical::Varlena { .. }), [header, ..])
+                if header & 3 == 2 || *header == 1 =>
+            {
+                self.push_toasted(value)
+            }
+            _ => self.push_image(value),
+        }
     }
 
     /// For a varlena whose header marks it as compressed, or as a TOAST pointer.

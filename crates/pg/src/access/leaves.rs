@@ -153,6 +153,7 @@ impl Locked {
     }
 
     /// The offset of an entry, counted from 1, and whether it is marked as dead.
+    #[inline]
     fn place(&self, number: u16) -> Option<(usize, bool)> {
         let (start, _, flags) = self.0.item(number)?;
         Some((start, flags == pg_sys::LP_DEAD))

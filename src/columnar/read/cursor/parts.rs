@@ -156,7 +156,7 @@ struct RowFeeder<'a, S: RowSink> {
 
 impl<S: RowSink> RowFeeder<'_, S> {
     /// Feeds a row, given its first fragment, and skips other tuples. False if the sink is full.
-    #[inline]
+    #[inline(always)]
     fn feed(&mut self, first: View<'_>) -> Result<bool, OrochiError> {
         let key = first.key().map(|(id, seq)| Key { id, seq }).filter(|key| contains(&self.range, *key));
         let Some(Item::Row { row, part: 0 }) = key.and_then(Item::parse) else { return Ok(true) };

@@ -35,5 +35,7 @@ pub fn unmoved_rows(store: &Store, range: KeyRange, stripes: &[StripeDescriptor]
             }
         }
     }
-    Ok(rows.into_iter().filter_map(|(_, tid)| tid).collect())
+    let mut tids = Vec::with_capacity(rows.len());
+    tids.extend(rows.into_iter().filter_map(|(_, tid)| tid));
+    Ok(tids)
 }
