@@ -72,6 +72,34 @@ def test_policy_waits_for_readers_or_fails(db, server, database):
     reader.close()
 
 
+def test_policy_waits_for_index_locks_or_fails(db, server, database):
+    """A reader that commits can release the chunk's lock before those of its indexes."""
+    chunk = create_metrics(db, "m", 3, "columnar")
+    job = ok(db, "SELECT orochi.add_compression_policy('m', interval '1 day', initial_start => now() + interval '1 day')")[0][0]
+    indexes = ok(db, f"SELECT indexrelid::regclass FROM pg_index WHERE indrelid = '{chunk}'::regclass")
+    with closing(server.connect(database)) as holder:
+        ok(holder, "BEGIN")
+        # This locks only the index.
+        for index, in indexes:
+            ok(holder, f"COMMENT ON INDEX {index} IS 'in use'")
+        outcome = perform(db, f"CALL orochi.run_job({job})")
+        assert outcome.error and outcome.error[0] == "55P03"
+    ok(db, f"CALL orochi.run_job({job})")
+    assert is_packed(db, "m")
+
+
+def test_packing_skips_a_chunk_that_its_transaction_has_read(db):
+    chunk = create_metrics(db, "m", 3, "columnar")
+    compress = f"SELECT orochi.compress_chunk('{chunk}', recompress => true)"
+    ok(db, "SET enable_seqscan = off; BEGIN; DECLARE c CURSOR FOR SELECT item FROM m WHERE item = 2 ORDER BY at; MOVE 1 c")
+    ok(db, compress)
+    assert ok(db, "FETCH ALL c") == [("2",)] * 1439
+    ok(db, "COMMIT")
+    assert not is_packed(db, "m")
+    ok(db, compress)
+    assert is_packed(db, "m")
+
+
 @pytest.mark.slow
 def test_policy_packs_a_chunk_that_went_cold_while_in_use(installation):
     with cold_tier(installation) as tier:

@@ -62,7 +62,7 @@ pub fn compact_in_worker(table: Oid) -> Result<bool, Failure> {
 
 /// Packs the mostly dense B-trees of a table in a worker. False if other sessions kept using the table.
 ///
-/// Does nothing if this transaction has changed the table, because the worker would miss its rows.
+/// Does nothing if this transaction has changed the table, because the worker would miss its rows. Skips the indexes that it has locked.
 pub fn pack_in_worker(table: Oid) -> Result<bool, Failure> {
     let open = OpenRel::table(table, LockMode::ShareUpdateExclusive);
     // The locks of the probe would keep the worker from rebuilding the indexes.

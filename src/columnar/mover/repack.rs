@@ -32,7 +32,12 @@ pub fn rebuild_indexes(table: Oid) {
     }
     // Cached plans must wait for the table's lock, after which they are replanned, rather than for that of an index.
     locks::lock_relation(table, LockMode::AccessExclusive);
+    // A transaction that is ending may have released the table's lock, but not yet those of the indexes.
+    for index in &indexes {
+        locks::lock_relation(*index, LockMode::AccessExclusive);
+    }
     for index in indexes {
+        // Only the session that started this worker can still be using it, because they share a lock group.
         reindex::rebuild_unless_used(table, index);
     }
 }
