@@ -3,6 +3,7 @@
 mod gap;
 mod order;
 mod parts;
+mod row_pruning;
 mod row_store;
 mod single_stripe;
 mod slices;
@@ -31,6 +32,7 @@ use gap::Gap;
 pub use order::ReadOrder;
 use parts::TidCursor;
 pub use parts::{Part, RowSink};
+pub use row_pruning::ColumnTests;
 pub use single_stripe::StripeScan;
 use slices::Slice;
 
@@ -155,6 +157,11 @@ pub trait Filter {
         Ok(true)
     }
 
+    /// Tests by which rows of the row store may be skipped.
+    fn column_tests(&self) -> Vec<ColumnTests> {
+        Vec::new()
+    }
+
     /// The columns to decode, all if `None`.
     fn columns(&self) -> Option<Rc<[bool]>> {
         None
@@ -210,6 +217,10 @@ impl Filter for Box<dyn Filter> {
 
     fn narrow(&mut self, store: &Store, reader: &mut RowReader, rows: &mut Selection) -> Result<bool, OrochiError> {
         (**self).narrow(store, reader, rows)
+    }
+
+    fn column_tests(&self) -> Vec<ColumnTests> {
+        (**self).column_tests()
     }
 
     fn columns(&self) -> Option<Rc<[bool]>> {
@@ -391,11 +402,22 @@ impl<F: Filter> Cursor<F> {
                 let range = ranges::rows(first, last);
                 // A serializable transaction must also visit the rows that it does not see.
                 let may_skip = self.snapshot.is_plain() && !state::is_serializable();
-                let tids = may_skip.then(|| row_store::unmoved_rows(store, range, &self.plan.stripes)).transpose()?;
+                let tids = if may_skip { Some(self.tids_to_visit(store, range)?) } else { None };
                 Some(Open::Rows(RowsCursor { range, tids, rows: None, index: 0 }))
             }
         };
         Ok(true)
+    }
+
+    /// The tuples of a row store range that may be visible and match.
+    fn tids_to_visit(&self, store: &Store, range: KeyRange) -> Result<Vec<Tid>, OrochiError> {
+        let mut rows = row_store::unmoved_rows(store, range, &self.plan.stripes)?;
+        if !rows.is_empty() {
+            for tests in self.filter.column_tests() {
+                row_pruning::prune(store, range, self.snapshot, &tests, &mut rows)?;
+            }
+        }
+        Ok(rows.iter().map(|(_, tid)| *tid).collect())
     }
 
     fn open_stripe(&mut self, store: &Store, index: usize, forward: bool) -> Result<Option<StripeCursor>, OrochiError> {

@@ -3,13 +3,14 @@
 
 use super::codes::Codes;
 use super::pieces::Pieces;
+use super::row_keys::RowKeys;
 use super::tombstone_cache::CachedTombstones;
 use crate::columnar::settings;
 use crate::pg::access::relation::FileId;
 use crate::pg::catalog::statistic::{Subject, Summary};
 use crate::pg::server::statement_start;
 use lru::LruCache;
-use orochi_encoding::{ColumnDirectory, DeleteBitmap, Footer, Permutation, RowBlock, Vector};
+use orochi_encoding::{ColumnDirectory, DeleteBitmap, Footer, Order, Permutation, RowBlock, Vector};
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 
@@ -39,6 +40,8 @@ pub enum Part {
     Widths,
     /// A run of a packed index, by the halves of its offset. The blob id is that of the index build.
     Run(u32, u32),
+    /// The keys of a column in the row store. The blob id is the number of a group of rows.
+    RowKeys(u32, Order),
 }
 
 impl Part {
@@ -113,6 +116,7 @@ pub enum Entry {
     Summary(Option<Rc<Summary>>),
     Widths(Rc<[i32]>),
     Run(Rc<[Vector]>),
+    RowKeys(Rc<RowKeys>),
 }
 
 impl Entry {
@@ -125,6 +129,7 @@ impl Entry {
             Self::Permutation(permutation) => permutation.memory(),
             Self::Vector(vector) => vector.memory(),
             Self::Run(vectors) => size_of_val(vectors.as_ref()) + vectors.iter().map(Vector::memory).sum::<usize>(),
+            Self::RowKeys(_) => size_of::<RowKeys>(),
             Self::Scanned => 0,
             Self::Codes(codes) => codes.memory(),
             Self::Deleted(deleted) => deleted.rows() as usize / 8,
@@ -238,7 +243,7 @@ pub fn shrink(limit: usize) {
         // A new table also frees the buckets of the old one.
         let old = std::mem::replace(cache, Cache::new());
         for (key, entry) in old.entries {
-            if !matches!(entry, Entry::Vector(_) | Entry::Codes(_) | Entry::Run(_)) {
+            if !matches!(entry, Entry::Vector(_) | Entry::Codes(_) | Entry::Run(_) | Entry::RowKeys(_)) {
                 cache.insert(key, entry);
                 cache.evict_beyond(limit);
             }

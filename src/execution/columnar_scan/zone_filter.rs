@@ -4,7 +4,7 @@ use super::extremes::Extreme;
 use super::field_zones::TypedField;
 use super::prefilter::Prefilter;
 use super::summary::Summary;
-use crate::columnar::read::cursor::{Filter, ReadOrder};
+use crate::columnar::read::cursor::{ColumnTests, Filter, ReadOrder};
 use crate::columnar::read::reader::{JsonField, RowReader};
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{OpenStripe, cold::usage::Usage};
@@ -549,6 +549,20 @@ impl Filter for SharedFilter {
         let all = decided.iter().all(|decided| *decided);
         filter.decided = decided;
         Ok(all)
+    }
+
+    fn column_tests(&self) -> Vec<ColumnTests> {
+        let mut columns: Vec<ColumnTests> = Vec::new();
+        for Condition { column, field, order, test, .. } in &self.0.borrow().conditions {
+            if field.is_some() || !test.needs_order() || !order.is_exact() || *order == Order::None {
+                continue;
+            }
+            match columns.iter_mut().find(|known| known.column == *column && known.order == *order) {
+                Some(known) => known.tests.push(test.clone()),
+                None => columns.push(ColumnTests { column: *column, order: *order, tests: vec![test.clone()] }),
+            }
+        }
+        columns
     }
 
     fn columns(&self) -> Option<Rc<[bool]>> {

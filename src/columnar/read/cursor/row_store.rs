@@ -1,7 +1,7 @@
 //! Lists the tuples of a row store range that a scan must visit.
 
 use crate::columnar::store::Store;
-use crate::columnar::store::key::{Item, KeyRange};
+use crate::columnar::store::key::{Item, KeyRange, RowNumber};
 use crate::columnar::stripe::live_rows::LiveRows;
 use crate::columnar::stripe::{self, StripeDescriptor};
 use crate::pg::access::tid::Tid;
@@ -13,7 +13,11 @@ const MIN_FILTERED_ENTRIES: usize = 32;
 /// The first parts of the rows in a range, by row number, without those that are live in one of an MVCC snapshot's stripes.
 ///
 /// Moved rows keep their index entries until VACUUM. A snapshot that sees a row in a stripe does not see it here.
-pub fn unmoved_rows(store: &Store, range: KeyRange, stripes: &[StripeDescriptor]) -> Result<Vec<Tid>, OrochiError> {
+pub fn unmoved_rows(
+    store: &Store,
+    range: KeyRange,
+    stripes: &[StripeDescriptor],
+) -> Result<Vec<(RowNumber, Tid)>, OrochiError> {
     let mut rows = Vec::new();
     store.for_each_entry(range, |item, tid| {
         if let Item::Row { row, part: 0 } = item {
@@ -35,7 +39,5 @@ pub fn unmoved_rows(store: &Store, range: KeyRange, stripes: &[StripeDescriptor]
             }
         }
     }
-    let mut tids = Vec::with_capacity(rows.len());
-    tids.extend(rows.into_iter().filter_map(|(_, tid)| tid));
-    Ok(tids)
+    Ok(rows.into_iter().filter_map(|(row, tid)| Some((row, tid?))).collect())
 }
