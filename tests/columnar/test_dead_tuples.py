@@ -68,6 +68,7 @@ def test_scans_skip_known_tuples(make_server, copies, is_sorted):
     assert blocks_of_scans() < fresh + 90
 
 
+@pytest.mark.slow
 def test_selective_scans_ignore_other_tombstones(make_server):
     server = make_server(config={"orochi.mover_enabled": "off", "autovacuum": "off"})
     session = create(server)

@@ -88,6 +88,7 @@ def test_single_values_on_a_standby_and_after_a_crash(make_server, copies):
         check_lookups(primary.start().connect(), chosen)
 
 
+@pytest.mark.slow
 def test_a_wide_value_is_read_alone(server, database):
     session = server.connect(database, options={"enable_seqscan": "off"})
     create(session, "zstd")
@@ -96,6 +97,7 @@ def test_a_wide_value_is_read_alone(server, database):
     session.close()
 
 
+@pytest.mark.slow
 def test_samples_read_only_their_columns(server, database):
     session = server.connect(database)
     create(session, "zstd")

@@ -181,6 +181,7 @@ def test_what_has_an_order_is_left_alone(cursor):
         assert cursor.fetchone()[0], order
 
 
+@pytest.mark.slow
 def test_the_mover_does_it_in_the_background(make_server):
     """Without being told, and says so in its metrics; a new policy begins anew."""
     server = make_server(config={"orochi.mover_naptime_ms": "50"}, name="recluster")

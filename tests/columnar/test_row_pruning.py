@@ -53,6 +53,7 @@ def check(session, condition):
         assert columnar == heap, condition
 
 
+@pytest.mark.slow
 def test_repeated_scans_visit_only_matching_rows(quiet):
     session = quiet.connect(options=OPTIONS)
     twins.create(session.cursor(), "t", "id int, padding text")

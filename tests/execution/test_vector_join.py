@@ -76,6 +76,7 @@ def test_keys_go_down(session):
         assert ok(session, sql) == ok(session, sql.replace("FROM v", "FROM h v"))
 
 
+@pytest.mark.slow
 def test_few_keys_precede_conditions(session):
     """A condition is not tested on whole vectors once the keys leave most of them empty."""
     rows = "SELECT abs(hashint4(i) % 50000) AS k, 'state ' || i % 3 AS state, nullif(i % 5, 0) AS n FROM generate_series(1, 100000) i"

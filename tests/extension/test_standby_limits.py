@@ -9,6 +9,7 @@ NAME = "max_prepared_transactions"
 STATUS = f"""SELECT status FROM orochi.health() WHERE "check" = '{NAME}'"""
 
 
+@pytest.mark.slow
 def test_stopped_standby_is_reported(make_server, copies):
     primary = make_server(preload="", config={NAME: None})
     standby = primary.replica(config={"wal_retrieve_retry_interval": "100ms"})
