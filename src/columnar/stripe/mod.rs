@@ -14,7 +14,7 @@ pub(super) mod pieces;
 pub(super) mod read_ahead;
 mod recent;
 mod ring;
-pub mod row_keys;
+pub(super) mod row_keys;
 pub(super) mod shared_cache;
 pub mod summaries;
 pub mod tombstone_cache;
