@@ -1,0 +1,1 @@
+\echo Use "ALTER EXTENSION orochi UPDATE" to load this file. \quit
