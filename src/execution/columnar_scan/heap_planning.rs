@@ -5,20 +5,20 @@
 
 use super::alternatives::choose_hashed;
 use super::estimate::{self, EVERYTHING, Estimate};
+use super::heap_eligibility::{gains_from_batches, needs_heap_semantics};
 use super::planning::{self, BATCH_ROW_COST, PATH_TYPE, ScanPayload, is_seqscan};
 use crate::columnar;
 use crate::columnstore::coverage::{self, Coverage};
 use crate::columnstore::{am, scan};
 use crate::execution::batch_path::{can_project, string_cost, unparameterized, vectorizable};
 use crate::execution::custom_path::BatchPathRef;
-use crate::execution::{settings, toast_cost};
+use crate::execution::settings;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::named_columns::wanted_columns;
-use crate::pg::node::{NodeList, NodeRef, Planner, PlannerRel, Ref, costs, field, items, nodes, scan_paths, set};
+use crate::pg::node::{Planner, PlannerRel, Ref, costs, items, nodes, scan_paths, set};
 use crate::pg::pg_sys::{Oid, Path, PlannerInfo, RelOptInfo};
 use crate::pg::server::shmem;
 use crate::pg::{LockMode, OpenRel, Rel, catalog, compat};
-use crate::planner::row_order::paths::observes_heap_order;
 use pgrx::pg_guard;
 use std::cell::Cell;
 
@@ -36,7 +36,7 @@ const VALUE_COST: f64 = 0.05;
 pub struct Statement {
     /// It reads a columnar table, a hypertable or a table with a columnstore index.
     is_analytical: bool,
-    is_cursor: bool,
+    pub(super) is_cursor: bool,
 }
 
 thread_local! {
@@ -133,43 +133,6 @@ fn has_cheap_path(root: Planner, rel: PlannerRel) -> bool {
     let cheap_scan = if settings::enable_heap_scan() { 0.0 } else { planning::CHEAP };
     let is_cheap = |path: Ref<Path>| path.total_cost < if is_seqscan(path) { cheap_scan } else { CHEAP_LOOKUP };
     unparameterized(nodes!(rel.pathlist)).any(is_cheap) || planning::has_short_ordered_path(root, rel)
-}
-
-fn levels(root: Planner) -> impl Iterator<Item = Planner> {
-    std::iter::successors(Some(root), |&level| field!(level.parent_root))
-}
-
-/// Whether the statement needs TIDs or other system columns, or the heap's order.
-fn needs_heap_semantics(root: Planner, rel: PlannerRel, clauses: NodeList) -> bool {
-    let mut is_system_column =
-        |node: NodeRef| node.as_var().is_some_and(|var| var.varno == rel.index() && var.varattno < 0);
-    let target = rel.target();
-    // An application may move such a cursor backwards, or use it in WHERE CURRENT OF.
-    let is_cursor_position = STATEMENT.get().is_cursor && !levels(root).any(|level| level.query().is_grouped());
-    is_cursor_position
-        || root.row_mark(rel).is_some()
-        || crate::pg::node::relids!(root.all_result_relids).contains(rel.index())
-        || nodes!(target.exprs).iter().chain(clauses.iter()).any(|node| node.contains(&mut is_system_column))
-        || observes_heap_order(root)
-}
-
-/// Without stripes, a scan gains only below a vectorized node. It must also not fetch TOASTed values that PostgreSQL would pass on.
-fn gains_from_batches(root: Planner, rel: PlannerRel, clauses: NodeList) -> bool {
-    let may_have_vectorized_node = |level: Planner| {
-        let query = level.query();
-        query.is_grouped()
-            || query.hasWindowFuncs
-            || !query.sortClause.is_null()
-            || !query.distinctClause.is_null()
-            || query.entries().any(|entry| entry.is_join())
-            || field!(query.jointree).is_some_and(|tree| nodes!(tree.fromlist).len() > 1)
-    };
-    let target = rel.target();
-    settings::enable_vectorized_execution()
-        && can_project(clauses)
-        && vectorizable(target).is_some()
-        && levels(root).any(may_have_vectorized_node)
-        && !nodes!(target.exprs).iter().any(|column| toast_cost::is_often_toasted(root, column))
 }
 
 /// The smallest index that has all wanted columns.

@@ -32,6 +32,7 @@ pub(super) mod explain;
 pub(super) mod extremes;
 pub mod fetches;
 mod field_zones;
+mod heap_eligibility;
 pub mod heap_planning;
 pub mod lineage;
 pub(super) mod node;
