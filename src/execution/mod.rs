@@ -7,6 +7,7 @@
 //! - [`expression`]: vectorized expressions. The other kernels and data structures are in [`orochi_kernels`].
 //! - [`shared_state`], [`records`]: parallel coordination and spill files.
 //! - [`subquery_scan`], [`cte_spool`]: batches through PostgreSQL's own nodes, with their state in a [`node_map`].
+//! - [`lookup_cost`]: the price of the index scans that vectorized plans compete with.
 //! - [`field_pushdown`]: moves the extraction of `jsonb` fields into scans.
 //! - [`fetches`], [`ranks`]: column projection for index fetches, and value distributions.
 
@@ -29,6 +30,7 @@ mod explain_fallback;
 mod expression;
 pub mod field_pushdown;
 pub mod jit;
+pub mod lookup_cost;
 mod memory;
 pub mod node_map;
 pub mod packed_scan;

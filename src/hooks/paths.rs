@@ -267,7 +267,9 @@ pub unsafe extern "C-unwind" fn get_relation_info(
         }
         if !entry().securityQuals.is_null() && (is_parent || is_analytical) {
             reserve::require();
-            execution::columnar_scan::alternatives::hash_policies(root, rel);
+            if is_analytical || heap_planning::has_batch_members(relation) {
+                execution::columnar_scan::alternatives::hash_policies(root, rel);
+            }
         }
         if is_parent && (*rel).reloptkind == RelOptKind::RELOPT_BASEREL {
             reserve::require();

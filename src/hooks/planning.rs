@@ -3,7 +3,7 @@
 //! 1. [`Call::route`] chooses between one node and the distributed planner.
 //! 2. [`Call::bind`] restricts the query to its shards, and records what the executor needs to know about it.
 //! 3. [`Call::distribute`] separates the work of other nodes from the local query.
-//! 4. [`Call::optimize`] plans the forms of the local query, and completes the cheapest plan.
+//! 4. [`Call::optimize`] plans the forms of the local query, and completes the best plan.
 
 use super::PREVIOUS;
 use crate::clients;
@@ -34,7 +34,8 @@ use crate::pg::pg_sys::{CURSOR_OPT_FAST_PLAN, ParamListInfo, PlannedStmt, Query}
 use crate::pg::server::timestamps;
 use crate::pg::statement;
 use crate::planner::{
-    alternatives, cursor_needs, decorrelation, dependent_keys, eager_aggregation, one_partition, set_operations,
+    alternatives, cursor_needs, decorrelation, dependent_keys, eager_aggregation, native_plan, one_partition,
+    set_operations,
 };
 use std::ffi::c_char;
 
@@ -229,7 +230,7 @@ impl Call {
 
     fn optimize(self, is_simple: bool) -> *mut PlannedStmt {
         let (json, packed) = (json_scans(), packed_scan::planning::indexes_seen());
-        let plan = self.plan_cheapest_form(is_simple);
+        let plan = self.plan_statement(is_simple);
         // SAFETY: the planner has just returned this plan, so it may be modified.
         unsafe {
             self.run_if(json_scans() != json, || field_pushdown::apply(plan));
@@ -242,13 +243,43 @@ impl Call {
         plan
     }
 
-    /// Compares the query with its forms that have decorrelated subqueries or inlined CTEs.
-    fn plan_cheapest_form(self, is_simple: bool) -> *mut PlannedStmt {
-        let Self { query, text, options, parameters } = self;
+    fn plan_statement(self, is_simple: bool) -> *mut PlannedStmt {
         decorrelation::plan_as(None);
         // Planning may evaluate functions whose queries are planned meanwhile.
         let outer_has_scans = note_scans(false);
         let outer_statement = heap_planning::begin_statement(self.is_cursor());
+        let plan = if map::is_absent() && native_plan::is_needed(self.query()) {
+            self.plan_natively_first(is_simple)
+        } else {
+            self.plan_cheapest_form(is_simple)
+        };
+        note_scans(outer_has_scans);
+        heap_planning::end_statement(outer_statement);
+        plan
+    }
+
+    /// Returns PostgreSQL's own plan, unless Orochi's is safely cheaper.
+    fn plan_natively_first(self, is_simple: bool) -> *mut PlannedStmt {
+        // SAFETY: the query is copied before planning consumes it. Both plans are finished, and this transaction has their locks.
+        unsafe {
+            reserve::require();
+            let copy = stale_plans::copy_query(self.query);
+            heap_planning::plan_natively(true);
+            let native = if is_simple { self.pass_on() } else { self.plan_chunk_scans() };
+            heap_planning::plan_natively(false);
+            let reads_columnar_tables = note_scans(false);
+            if !reads_columnar_tables && !native_plan::may_be_improved(native, self.is_cursor()) {
+                return native;
+            }
+            let own = Self { query: copy, ..self }.plan_cheapest_form(is_simple);
+            let is_better = reads_columnar_tables || native_plan::is_replaced_by(native, own, self.is_cursor());
+            if is_better { own } else { native }
+        }
+    }
+
+    /// Compares the query with its forms that have decorrelated subqueries or inlined CTEs.
+    fn plan_cheapest_form(self, is_simple: bool) -> *mut PlannedStmt {
+        let Self { query, text, options, parameters } = self;
         // SAFETY: the query is copied before planning consumes it.
         unsafe {
             // In a cluster, aggregates are split between nodes and return transition states.
@@ -273,8 +304,6 @@ impl Call {
                     may_aggregate_eagerly,
                 );
             }
-            note_scans(outer_has_scans);
-            heap_planning::end_statement(outer_statement);
             plan
         }
     }

@@ -1,5 +1,5 @@
-//! Planner support: statistics for unanalyzed columnar tables, join cardinality estimates, subquery decorrelation, and
-//! costing of single-partition statements.
+//! Planner support: statistics for unanalyzed columnar tables, join cardinality estimates, subquery decorrelation, the choice
+//! between PostgreSQL's plan and Orochi's, and costing of single-partition statements.
 
 pub mod alternatives;
 mod column_pruning;
@@ -10,6 +10,7 @@ pub mod dependent_keys;
 pub mod eager_aggregation;
 pub mod join_search;
 pub mod join_sizes;
+pub mod native_plan;
 mod nesting;
 pub mod one_partition;
 pub mod row_order;

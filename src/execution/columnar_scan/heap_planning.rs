@@ -6,30 +6,35 @@
 use super::alternatives::choose_hashed;
 use super::estimate::{self, EVERYTHING, Estimate};
 use super::heap_eligibility::{gains_from_batches, needs_heap_semantics};
-use super::planning::{self, BATCH_ROW_COST, PATH_TYPE, ScanPayload, is_seqscan};
+use super::planning::{self, BATCH_ROW_COST, PATH_TYPE, ScanPayload};
 use crate::columnar;
 use crate::columnstore::coverage::{self, Coverage};
 use crate::columnstore::{am, scan};
-use crate::execution::batch_path::{can_project, string_cost, unparameterized, vectorizable};
+use crate::execution::batch_path::{batch_cost, can_project, string_cost, unparameterized, vectorizable};
 use crate::execution::custom_path::BatchPathRef;
-use crate::execution::settings;
+use crate::execution::expression::kind_of;
+use crate::execution::{lookup_cost, settings};
+use crate::pg::catalog::{label, relations};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::named_columns::wanted_columns;
-use crate::pg::node::{Planner, PlannerRel, Ref, costs, items, nodes, scan_paths, set};
-use crate::pg::pg_sys::{Oid, Path, PlannerInfo, RelOptInfo};
+use crate::pg::node::{NodeList, NodeRef, PathView, Planner, PlannerRel, Ref, costs, items, nodes, scan_paths, set};
+use crate::pg::pg_sys::{Oid, PVC_RECURSE_PLACEHOLDERS, Path, PlannerInfo, RelOptInfo};
 use crate::pg::server::shmem;
-use crate::pg::{LockMode, OpenRel, Rel, catalog, compat};
+use crate::pg::{LockMode, OpenRel, Rel, catalog, compat, partition};
+use orochi_kernels::batch::Kind;
 use pgrx::pg_guard;
 use std::cell::Cell;
 
 /// The segments from which coverage and pruning are estimated.
 const SAMPLED_SEGMENTS: u32 = 16;
-/// An index path that costs less takes about as long as that sample.
-const CHEAP_LOOKUP: f64 = 200.0;
 /// Deciding the visibility of a tuple and reading its header, in units of `cpu_tuple_cost`.
 const TUPLE_COST: f64 = 0.25;
 /// Copying one of its values into a batch, in the same unit.
 const VALUE_COST: f64 = 0.05;
+/// Decoding and comparing a string or a uuid that no dictionary shares with other rows, in the same unit.
+const STRING_COST: f64 = 0.8;
+/// With more distinct values than this, a vector has few repeated ones.
+const DICTIONARY_VALUES: f64 = 256.0;
 
 /// What is known of the statement that is being planned.
 #[derive(Clone, Copy, Default)]
@@ -37,10 +42,16 @@ pub struct Statement {
     /// It reads a columnar table, a hypertable or a table with a columnstore index.
     is_analytical: bool,
     pub(super) is_cursor: bool,
+    /// Its heaps are being planned as if Orochi were not there.
+    is_native: bool,
+}
+
+impl Statement {
+    const UNKNOWN: Self = Self { is_analytical: false, is_cursor: false, is_native: false };
 }
 
 thread_local! {
-    static STATEMENT: Cell<Statement> = const { Cell::new(Statement { is_analytical: false, is_cursor: false }) };
+    static STATEMENT: Cell<Statement> = const { Cell::new(Statement::UNKNOWN) };
 }
 
 pub fn statement() -> Statement {
@@ -50,7 +61,13 @@ pub fn statement() -> Statement {
 /// Call before a statement is planned. Pass the result to [`end_statement`] afterwards.
 #[inline]
 pub fn begin_statement(is_cursor: bool) -> Statement {
-    STATEMENT.replace(Statement { is_analytical: false, is_cursor })
+    STATEMENT.replace(Statement { is_cursor, ..Statement::UNKNOWN })
+}
+
+/// While this is set, the statement's heaps get only PostgreSQL's paths and estimates.
+#[inline]
+pub fn plan_natively(is_native: bool) {
+    STATEMENT.set(Statement { is_native, is_analytical: false, ..STATEMENT.get() });
 }
 
 #[inline]
@@ -61,7 +78,8 @@ pub fn end_statement(outer: Statement) {
 /// Allows vectorized scans of the statement's heaps.
 #[inline]
 pub fn note_analytical_table() {
-    STATEMENT.set(Statement { is_analytical: true, ..STATEMENT.get() });
+    let statement = STATEMENT.get();
+    STATEMENT.set(Statement { is_analytical: !statement.is_native, ..statement });
 }
 
 /// Whether the heaps of the statement that is being planned may get a path.
@@ -70,18 +88,31 @@ pub fn may_concern() -> bool {
     STATEMENT.get().is_analytical || settings::enable_heap_scan()
 }
 
-/// Whether a table has a valid columnstore index. Allocates nothing.
+/// Whether a table has a valid columnstore index that the statement may use. Allocates nothing.
 #[inline]
 pub fn has_index(rel: PlannerRel) -> bool {
-    am::is_in_use() && items!(rel.indexlist, IndexOptInfo).any(|index| am::is_planned_columnstore(&index))
+    am::is_in_use()
+        && !STATEMENT.get().is_native
+        && items!(rel.indexlist, IndexOptInfo).any(|index| am::is_planned_columnstore(&index))
 }
 
 /// Whether a locked table is columnar, or a heap that would get a vectorized scan in any statement.
 pub fn is_scanned_in_batches(table: Oid) -> bool {
     let Some(open) = OpenRel::locked(table) else { return false };
-    let is_enabled = || settings::enable_columnar_scan() && open.rel().is_heap() && !catalog::is_builtin(table);
+    let is_allowed = settings::enable_columnar_scan() && !STATEMENT.get().is_native;
+    let is_enabled = || is_allowed && open.rel().is_heap() && !catalog::is_builtin(table);
     columnar::am::is_columnar(open.rel())
         || is_enabled() && (settings::enable_heap_scan() || am::is_indexed(open.rel()))
+}
+
+/// Whether the partitions or children of a locked table may get vectorized scans, here or on other nodes.
+#[pg_guard]
+pub extern "C-unwind" fn has_batch_members(table: Oid) -> bool {
+    let is_columnar = |member: Oid| relations::class(member).is_some_and(|class| !catalog::is_builtin(class.relam));
+    may_concern()
+        || !STATEMENT.get().is_native && OpenRel::locked(table).is_some_and(|table| am::is_indexed(table.rel()))
+        || label::get(table, 0, label::DISTRIBUTED).is_some()
+        || partition::leaves(table).into_iter().any(is_columnar)
 }
 
 /// What a scan will read from a columnstore index.
@@ -118,9 +149,12 @@ pub unsafe extern "C-unwind" fn set_paths(root: *mut PlannerInfo, rel: *mut RelO
     if index.is_none() && !gains_from_batches(root, rel, clauses) {
         return;
     }
+    let columns = wanted.iter().filter(|is_wanted| **is_wanted).count();
+    if lookup_price(rel).is_some_and(|price| price <= batch_cost(path(root, rel, 0, index, columns))) {
+        return;
+    }
     planning::note_scans(true);
     choose_hashed(root, rel);
-    let columns = wanted.iter().filter(|is_wanted| **is_wanted).count();
     // Without stripes, a sequential scan returns rows as fast. But an Append takes only the cheapest path of each partition.
     if !rel.is_base() || index.is_some_and(|index| index.coverage > 0.0) {
         planning::remove_seqscans(rel);
@@ -130,9 +164,24 @@ pub unsafe extern "C-unwind" fn set_paths(root: *mut PlannerInfo, rel: *mut RelO
 
 /// Whether PostgreSQL's path takes less time than planning and starting another one. With the setting, even tiny tables are vectorized.
 fn has_cheap_path(root: Planner, rel: PlannerRel) -> bool {
-    let cheap_scan = if settings::enable_heap_scan() { 0.0 } else { planning::CHEAP };
-    let is_cheap = |path: Ref<Path>| path.total_cost < if is_seqscan(path) { cheap_scan } else { CHEAP_LOOKUP };
-    unparameterized(nodes!(rel.pathlist)).any(is_cheap) || planning::has_short_ordered_path(root, rel)
+    let is_cheap = |path: Ref<Path>| path.total_cost < lookup_cost::PLANNING_COST;
+    let is_tiny = !settings::enable_heap_scan() && unparameterized(nodes!(rel.pathlist)).any(is_cheap);
+    is_tiny
+        || lookup_price(rel).is_some_and(|price| price < lookup_cost::negligible(1))
+        || planning::has_short_ordered_path(root, rel)
+}
+
+/// The price of the cheapest path that reads only a part of the table.
+fn lookup_price(rel: PlannerRel) -> Option<f64> {
+    let price = |path: Ref<Path>| {
+        let share = match path.view() {
+            PathView::IndexPath(index) => index.indexselectivity,
+            PathView::BitmapHeapPath(bitmap) => scan_paths::bitmap_selectivity(bitmap),
+            _ => return None,
+        };
+        (share < 1.0).then(|| lookup_cost::of_scan(path.total_cost, share * rel.tuples))
+    };
+    unparameterized(nodes!(rel.pathlist)).filter_map(price).reduce(f64::min)
 }
 
 /// The smallest index that has all wanted columns.
@@ -175,15 +224,31 @@ fn path(root: Planner, rel: PlannerRel, workers: i32, index: Option<IndexUse>, c
     let scanned = from_heap + coverage * stripes.vectors;
     let deforming = from_heap * (TUPLE_COST + VALUE_COST * columns as f64) * costs::cpu_tuple_cost();
     let filtering = scanned * (1.0 + clauses.len() as f64) * BATCH_ROW_COST * costs::cpu_tuple_cost();
+    let decoding = coverage * stripes.vectors * decoding_cost(root, clauses);
     let strings = scanned * string_cost(clauses);
     let path = PATH_TYPE.create(rel, &[], ScanPayload::Heap { index: index.map(|index| index.oid) });
     path.imitate(model);
     set!(
         path,
         base.path.total_cost = read + computing * scanned,
-        batch_cost = read + rel.tuples * share * (deforming + filtering + strings),
+        batch_cost = read + rel.tuples * share * (deforming + decoding + filtering + strings),
         batches = can_project(clauses),
         target = vectorizable(rel.target())
     );
     path.header()
+}
+
+/// The cost per row of decoding the columns that conditions test. Numbers and dictionary codes cost no more than their pages.
+fn decoding_cost(root: Planner, clauses: NodeList) -> f64 {
+    let is_costly = |column: &NodeRef| {
+        matches!(kind_of(column.result_type()), Some(Kind::Bytes(_)))
+            && root.distinct_estimate(*column).0 > DICTIONARY_VALUES
+    };
+    let mut columns = Vec::new();
+    for clause in clauses.iter() {
+        for column in clause.pull_columns(PVC_RECURSE_PLACEHOLDERS).iter() {
+            column.intern(&mut columns);
+        }
+    }
+    columns.into_iter().filter(is_costly).count() as f64 * STRING_COST * costs::cpu_tuple_cost()
 }

@@ -10,7 +10,7 @@ use crate::execution::batch_path::{
 };
 use crate::execution::custom_path::{BatchPathRef, PathType, Payload, PlanSource};
 use crate::execution::expression::json_access::JsonAccess;
-use crate::execution::settings;
+use crate::execution::{lookup_cost, settings};
 use crate::pg::catalog::RelKind;
 use crate::pg::error::OrRaise;
 use crate::pg::node::infallible::is_infallible;
@@ -41,8 +41,6 @@ const VALUE_COST: f64 = 0.25;
 const FIELD_COST: f64 = 0.05;
 /// Finding a row by its TID and taking its values out of vectors that are decoded, in units of `cpu_tuple_cost`.
 const FETCH_COST: f64 = 15.0;
-/// Reaching a few rows by an index costs less than this.
-pub(super) const CHEAP: f64 = 20.0;
 /// An ordered index scan that reaches its LIMIT within this many rows needs no comparison with a scan.
 const FEW_ROWS: f64 = 16.0;
 
@@ -184,7 +182,7 @@ fn force_key_lookup(root: Planner, rel: PlannerRel) -> bool {
 
 /// Whether a path is so cheap that reading stripe metadata would not pay off.
 fn has_cheap_path(rel: PlannerRel) -> bool {
-    unparameterized(nodes!(rel.pathlist)).any(|path| path.total_cost < CHEAP)
+    unparameterized(nodes!(rel.pathlist)).any(|path| path.total_cost < lookup_cost::PLANNING_COST)
 }
 
 /// Whether an index returns the query's order, and fetches few rows before its LIMIT, as in a search for the latest row.
@@ -307,7 +305,7 @@ fn keeping_batches(paths: NodeList, path: impl FnOnce() -> Ref<Path>) -> NodeLis
     paths.insert(position, path)
 }
 
-pub(super) fn is_seqscan(path: Ref<Path>) -> bool {
+fn is_seqscan(path: Ref<Path>) -> bool {
     path.pathtype == NodeTag::T_SeqScan
 }
 

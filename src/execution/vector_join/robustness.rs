@@ -6,6 +6,7 @@
 use super::planning::JoinPlan;
 use crate::execution::batch_path::{batch_cost, produces_batches};
 use crate::execution::custom_path::{BatchPath, BatchPathRef};
+use crate::execution::lookup_cost::PLANNING_COST;
 use crate::pg::memory::stack;
 use crate::pg::node::{PathView, Planner, PlannerRel, Ref, field, nodes, relids};
 use crate::pg::pg_sys::{JoinPath, Path, RelOptInfo};
@@ -18,8 +19,6 @@ const LOOP_MARGIN: f64 = 4.0;
 const ROW_JOIN_MARGIN: f64 = 0.5;
 /// A loop in a join of more tables has a wider margin.
 const FEW_TABLES: f64 = 4.0;
-/// Less than planning such a join takes for each of its tables, in units of `seq_page_cost`.
-const PLANNING_COST: f64 = 20.0;
 /// Scans of fewer rows do not count.
 const MIN_ROWS: f64 = 10_000.0;
 

@@ -2,6 +2,7 @@
 
 pub mod btree;
 pub mod build_scan;
+pub mod conditions;
 pub mod index_pages;
 pub mod path;
 pub mod reloptions;

@@ -26,6 +26,31 @@ guarded! {
     fn ExecIndexEvalRuntimeKeys(context: *mut pg_sys::ExprContext, keys: *mut IndexRuntimeKeyInfo, count: c_int);
 }
 
+/// The keys and their number, in the current memory context.
+///
+/// # Safety
+/// `conditions` must be part of the `indexqual` of a scan of this B-tree, with constants as operands.
+pub(super) unsafe fn constant_keys(index: Rel, conditions: NodeList) -> (ScanKey, c_int) {
+    let mut keys = null_mut();
+    let mut count = 0;
+    // SAFETY: the outputs are locals. Only operands that are not constant would need a node, and a B-tree searches arrays itself.
+    unsafe {
+        ExecIndexBuildScanKeys(
+            null_mut(),
+            index.raw(),
+            conditions.raw(),
+            false,
+            &raw mut keys,
+            &raw mut count,
+            &mut null_mut(),
+            &mut 0,
+            null_mut(),
+            null_mut(),
+        );
+    }
+    (keys, count)
+}
+
 /// Lives in the memory of its query.
 pub struct ScanKeys {
     keys: ScanKey,

@@ -114,7 +114,10 @@ view! {
     PlanView of Ref<Plan>;
     Agg: T_Agg,
     Append: T_Append,
+    BitmapAnd: T_BitmapAnd,
     BitmapHeapScan: T_BitmapHeapScan,
+    BitmapIndexScan: T_BitmapIndexScan,
+    BitmapOr: T_BitmapOr,
     CteScan: T_CteScan,
     CustomScan: T_CustomScan,
     Gather: T_Gather,
@@ -133,6 +136,7 @@ view! {
     ModifyTable: T_ModifyTable,
     NestLoop: T_NestLoop,
     ProjectSet: T_ProjectSet,
+    RecursiveUnion: T_RecursiveUnion,
     Result: T_Result,
     SeqScan: T_SeqScan,
     SetOp: T_SetOp,

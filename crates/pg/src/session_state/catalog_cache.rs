@@ -34,6 +34,16 @@ impl<T: Clone> CatalogCache<T> {
         Self::new(invalidation::count_with_functions)
     }
 
+    /// The answer, if it is cached. Calls nothing of PostgreSQL, so it needs no guard.
+    #[inline]
+    pub fn peek(cache: &'static LocalKey<Self>, object: Oid) -> Option<T> {
+        cache.with(|cache| {
+            let answer = cache.answers.borrow().get(&object.to_u32()).cloned()?;
+            // The call that computed the answer has registered the callbacks.
+            (cache.changes.get() == (cache.count_changes)()).then_some(answer)
+        })
+    }
+
     /// `compute` runs in short-lived memory, and may use the same cache.
     pub fn get(cache: &'static LocalKey<Self>, object: Oid, compute: impl FnOnce() -> T) -> T {
         cache.with(|cache| {
