@@ -3,7 +3,7 @@
 use crate::pg::Rel;
 use crate::pg::access::locked_page::SharedPage;
 use crate::pg::access::page::Page;
-use crate::pg::access::visibility_map;
+use crate::pg::access::visibility_map::MapReader;
 use bytemuck::{Pod, Zeroable};
 use std::ops::Range;
 
@@ -47,7 +47,12 @@ impl BlockSet {
 
     /// Reads the visibility map for the blocks of a segment.
     pub fn all_visible(heap: Rel, blocks: Range<u32>) -> Self {
-        Self(visibility_map::all_visible(heap, blocks))
+        Self::from_map(&mut MapReader::new(heap), blocks)
+    }
+
+    /// The same for a caller that reads many segments.
+    pub fn from_map(map: &mut MapReader, blocks: Range<u32>) -> Self {
+        Self(map.all_visible(blocks))
     }
 
     pub fn contains(&self, block: u32) -> bool {
@@ -72,6 +77,10 @@ impl BlockSet {
 
     pub fn is_empty(&self) -> bool {
         self.0 == [0; WORDS]
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.0 == [u64::MAX; WORDS]
     }
 
     pub fn and(&self, other: &Self) -> Self {

@@ -33,24 +33,36 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    /// From up to `limit` segments.
-    pub fn measure(table: Rel, index: Rel, limit: u32) -> Result<Self, OrochiError> {
+    /// Counts all blocks. For each GB of the heap, it reads four pages of the visibility map and three of the directory.
+    pub fn exact(table: Rel, index: Rel) -> Result<Self, OrochiError> {
+        Self::of_first_blocks(table, index, block_set::used_blocks(table))
+    }
+
+    pub(super) fn of_first_blocks(table: Rel, index: Rel, heap_blocks: u32) -> Result<Self, OrochiError> {
         let mut coverage = Self::default();
-        for segment in sample(table, index, limit) {
-            coverage.add(&segment?);
-        }
+        Segment::for_each(table, Directory::of(index), heap_blocks, |segment| coverage.add(segment))?;
         Ok(coverage)
     }
 
     pub fn add(&mut self, segment: &Segment) {
-        let (blocks, covered) = (segment.blocks.len() as u64, u64::from(segment.covered_blocks()));
+        let blocks = segment.blocks.len() as u64;
         self.blocks += blocks;
+        if segment.covered().is_full() {
+            self.covered += blocks;
+            return;
+        }
+        let covered = u64::from(segment.covered_blocks());
         self.covered += covered;
         self.refreshable += u64::from(segment.refreshable_blocks());
         self.unvacuumed += u64::from(segment.unvacuumed_blocks());
         if segment.is_volatile() {
             self.volatile += blocks - covered;
         }
+    }
+
+    /// The number of blocks that every scan reads from the heap.
+    pub fn uncovered(&self) -> u64 {
+        self.blocks - self.covered
     }
 
     /// The share of blocks that stripes serve; 1 for an empty table.

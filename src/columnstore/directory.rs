@@ -16,7 +16,7 @@ const MAGIC: [u8; 6] = *b"OROCSI";
 const VERSION: u16 = 1;
 /// The owner in the tags of directory pages. No stripe has this ID.
 const DIRECTORY_OWNER: u32 = u32::MAX;
-const ENTRIES_PER_PAGE: u32 = (extent::PAYLOAD_BYTES / size_of::<Entry>()) as u32;
+pub const ENTRIES_PER_PAGE: u32 = (extent::PAYLOAD_BYTES / size_of::<Entry>()) as u32;
 /// Enough for the largest heap.
 const RUNS: usize = 18;
 
@@ -224,6 +224,20 @@ impl<'r> Directory<'r> {
 
     pub fn entry(self, segment: u32) -> Result<Entry, OrochiError> {
         self.verified(segment, self.visit(segment, |entry| *entry)?.unwrap_or_default())
+    }
+
+    /// Replaces `entries` with those of some segments, which must be on one directory page.
+    pub fn read_entries(self, segments: Range<u32>, entries: &mut Vec<Entry>) -> Result<(), OrochiError> {
+        let number = segments.start / ENTRIES_PER_PAGE;
+        let first = (segments.start % ENTRIES_PER_PAGE) as usize;
+        entries.clear();
+        match self.locate(number)? {
+            Some(block) => index_pages::read(self.0, block, |page| {
+                self.entries(number, page).map(|all| entries.extend_from_slice(&all[first..first + segments.len()]))
+            })?,
+            None => entries.resize(segments.len(), Entry::default()),
+        }
+        segments.zip(entries).try_for_each(|(segment, entry)| self.verified(segment, *entry).map(drop))
     }
 
     /// Changes an entry under an exclusive lock, and logs the words that differ. The directory must have the entry.

@@ -10,7 +10,6 @@ use crate::pg::{LockMode, OpenRel, compat, server};
 
 const SUMMARY: &str = "columnstore indexes";
 const CHECK: &str = "columnstore index";
-const SAMPLED_SEGMENTS: u32 = 32;
 /// Below this coverage, most of a scan's time goes to the heap.
 const LOW_COVERAGE: f64 = 0.5;
 /// A smaller heap is scanned in a few milliseconds anyway.
@@ -51,7 +50,7 @@ fn unreadable(listed: &Listed, message: &str) -> HealthRow {
 fn check_coverage(listed: &Listed) -> Option<HealthRow> {
     let table = OpenRel::try_table(listed.table, LockMode::AccessShare).filter(|table| table.rel().is_heap())?;
     let index = OpenRel::try_table(listed.index, LockMode::AccessShare).filter(|it| am::is_columnstore(it.rel()))?;
-    let coverage = Coverage::measure(table.rel(), index.rel(), SAMPLED_SEGMENTS).or_raise();
+    let coverage = Coverage::exact(table.rel(), index.rel()).or_raise();
     if coverage.blocks < MIN_BLOCKS || coverage.share() >= LOW_COVERAGE {
         return None;
     }
@@ -63,7 +62,7 @@ fn check_coverage(listed: &Listed) -> Option<HealthRow> {
 
 /// The main cause of low coverage, and its remedy.
 fn explain(listed: &Listed, coverage: &Coverage) -> (String, String) {
-    let uncovered = coverage.blocks - coverage.covered;
+    let uncovered = coverage.uncovered();
     let oversized = uncovered - coverage.unvacuumed - coverage.refreshable;
     let holder = oldest_holder().filter(|_| coverage.unvacuumed * 2 > uncovered);
     if coverage.volatile * 2 > uncovered && holder.is_none() {

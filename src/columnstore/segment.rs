@@ -1,12 +1,13 @@
 //! The state of one segment: which of its blocks a scan may take from the stripe.
 
 use super::block_set::{self, BlockSet, SEGMENT_BLOCKS};
-use super::directory::{Directory, Entry, ROW_COUNTS_BYTES};
+use super::directory::{Directory, ENTRIES_PER_PAGE, Entry, ROW_COUNTS_BYTES};
 use super::pause::{self, Point};
 use crate::columnar::store::Store;
 use crate::columnar::stripe::{self, OpenStripe, extent};
-use crate::pg::Rel;
+use crate::pg::access::visibility_map::MapReader;
 use crate::pg::error::OrochiError;
+use crate::pg::{Rel, check_for_interrupts};
 use orochi_encoding::{BlobRef, DeleteBitmap, StripeMeta, checksum};
 use std::ops::Range;
 use std::rc::Rc;
@@ -57,6 +58,32 @@ impl Segment {
         pause::at(Point::BetweenMapAndDirectory);
         let entry = directory.entry(number)?;
         Ok(Self { blocks, entry, all_visible })
+    }
+
+    /// Calls `visit` with every segment, and pins each page of the map and of the directory once.
+    pub(super) fn for_each(
+        table: Rel,
+        directory: Directory,
+        heap_blocks: u32,
+        mut visit: impl FnMut(&Self),
+    ) -> Result<(), OrochiError> {
+        let count = block_set::segment_count(heap_blocks);
+        let mut map = MapReader::new(table);
+        let mut visible_sets = Vec::new();
+        let mut entries = Vec::new();
+        for first in (0..count).step_by(ENTRIES_PER_PAGE as usize) {
+            check_for_interrupts();
+            let numbers = first..count.min(first + ENTRIES_PER_PAGE);
+            let ranges = numbers.clone().map(|number| block_set::blocks_of(number, heap_blocks));
+            // Rule 1: the map comes first.
+            visible_sets.clear();
+            visible_sets.extend(ranges.clone().map(|blocks| BlockSet::from_map(&mut map, blocks)));
+            directory.read_entries(numbers, &mut entries)?;
+            for ((blocks, entry), all_visible) in ranges.zip(&entries).zip(&visible_sets) {
+                visit(&Self { blocks, entry: *entry, all_visible: *all_visible });
+            }
+        }
+        Ok(())
     }
 
     /// The blocks for which the stripe has exactly the rows that every existing snapshot sees.

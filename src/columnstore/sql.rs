@@ -82,7 +82,7 @@ fn columnstore_status(
     let mut rows = Vec::new();
     for_each_index(relation, LockMode::AccessShare, |table, index| {
         let index = index.rel();
-        let coverage = Coverage::measure(table, index, u32::MAX).or_raise();
+        let coverage = Coverage::exact(table, index).or_raise();
         rows.push((
             index.oid(),
             table.oid(),

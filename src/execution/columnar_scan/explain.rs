@@ -60,7 +60,6 @@ pub fn explain(state: &node::State, node: CustomNode, out: NodeExplain) {
 
 /// Shows the share of a heap's blocks that its columnstore index serves, or the columns that keep an index from being used.
 fn explain_columnstore(scan: ColumnarScan, filter: &ZoneFilter, out: NodeExplain) {
-    const SAMPLED_SEGMENTS: u32 = 256;
     let show = |label, text: String| out.text(label, &CString::new(text).unwrap_or_default());
     let table = scan.table();
     let Some(index) = scan.columnstore().filter(|_| !is_serializable()) else {
@@ -85,7 +84,7 @@ fn explain_columnstore(scan: ColumnarScan, filter: &ZoneFilter, out: NodeExplain
     let coverage = if blocks > 0 {
         Coverage { blocks, covered, ..Coverage::default() }
     } else {
-        Coverage::measure(table, index.rel(), SAMPLED_SEGMENTS).or_raise()
+        Coverage::exact(table, index.rel()).or_raise()
     };
     show(c"Blocks from Stripes", format!("{}%", (coverage.share() * 100.0).floor()));
 }
