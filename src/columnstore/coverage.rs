@@ -18,6 +18,13 @@ pub fn sample(table: Rel, index: Rel, limit: u32) -> impl Iterator<Item = Result
     })
 }
 
+/// Whether a scan of this many heap blocks costs so much more than one of `fewer` that another plan may be better.
+pub(super) fn is_far_more(blocks: u64, fewer: u64) -> bool {
+    /// Reading this many takes less time than planning.
+    const NEGLIGIBLE_BLOCKS: u64 = 8;
+    blocks > fewer + fewer / 2 + NEGLIGIBLE_BLOCKS
+}
+
 /// Counts of heap blocks.
 #[derive(Default, Clone, Copy)]
 pub struct Coverage {

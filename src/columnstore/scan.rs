@@ -2,6 +2,7 @@
 //! Without an index, rows come in the order of a sequential scan.
 
 use super::block_set::{self, BlockSet};
+use super::coverage::{self, Coverage};
 use super::directory::Directory;
 use super::heap_rows::{self, HeapRows};
 use super::segment::Segment;
@@ -13,8 +14,10 @@ use crate::columnar::store::slot::{ColumnarSlot, UNREADABLE_BLOCK};
 use crate::pg::access::page_copies::BlockReader;
 use crate::pg::access::tid::Tid;
 use crate::pg::access::{heap, table_stats};
+use crate::pg::catalog::caches;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
+use crate::pg::server::process;
 use crate::pg::storage::locks::lock_relation;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::transaction::state;
@@ -112,6 +115,23 @@ impl HeapScan {
             pages_per_read: 1,
             rows: HeapRows::new(table.descriptor(), &wanted),
         }
+    }
+
+    /// Invalidates the session's cached plans of the table if the scan will read far more heap blocks than its plan assumed.
+    /// The next plan assumes the exact number, so this recurs only when coverage falls further.
+    pub fn check_plan(&self, assumed_blocks: u32) -> Result<(), OrochiError> {
+        // A new plan would choose the index again, although this kind of snapshot cannot use it.
+        if !self.snapshot.is_plain() || process::is_parallel_worker() {
+            return Ok(());
+        }
+        let uncovered = match &self.index {
+            Some(store) => Coverage::of_first_blocks(self.table, store.relation(), self.heap_blocks)?.uncovered(),
+            None => self.heap_blocks.into(),
+        };
+        if coverage::is_far_more(uncovered, assumed_blocks.into()) {
+            caches::invalidate_relation_here(self.table.oid());
+        }
+        Ok(())
     }
 
     /// Closes the index.

@@ -25,7 +25,7 @@ use orochi_kernels::batch::Kind;
 use pgrx::pg_guard;
 use std::cell::Cell;
 
-/// The segments from which coverage and pruning are estimated.
+/// The segments from which pruning is estimated.
 const SAMPLED_SEGMENTS: u32 = 16;
 /// Deciding the visibility of a tuple and reading its header, in units of `cpu_tuple_cost`.
 const TUPLE_COST: f64 = 0.25;
@@ -121,6 +121,8 @@ struct IndexUse {
     oid: Oid,
     /// The share of the heap's blocks that it covers.
     coverage: f64,
+    /// The exact number of the other blocks. A scan that finds far more invalidates its plan.
+    uncovered: u32,
     pages: f64,
     stripes: Estimate,
 }
@@ -193,8 +195,7 @@ fn choose_index(root: Planner, rel: PlannerRel, table: Rel, wanted: &[bool]) -> 
         return Ok(None);
     };
     let segments: Vec<_> = coverage::sample(table, store.relation(), SAMPLED_SEGMENTS).collect::<Result<_, _>>()?;
-    let mut coverage = Coverage::default();
-    segments.iter().for_each(|segment| coverage.add(segment));
+    let coverage = Coverage::exact(table, store.relation())?;
     let clauses = nodes!(rel.baserestrictinfo).actual_clauses();
     let conditions = estimate::known_conditions(root, rel, clauses, table.descriptor())?;
     // Without conditions the stripes differ little.
@@ -204,6 +205,7 @@ fn choose_index(root: Planner, rel: PlannerRel, table: Rel, wanted: &[bool]) -> 
     Ok(Some(IndexUse {
         oid: store.relation().oid(),
         coverage: coverage.share(),
+        uncovered: coverage.uncovered() as u32,
         pages: store.relation().physical_blocks().into(),
         stripes: estimate::estimate_stripes(&store, stripes, rel.tuples * coverage.share(), wanted, &conditions)?,
     }))
@@ -226,7 +228,8 @@ fn path(root: Planner, rel: PlannerRel, workers: i32, index: Option<IndexUse>, c
     let filtering = scanned * (1.0 + clauses.len() as f64) * BATCH_ROW_COST * costs::cpu_tuple_cost();
     let decoding = coverage * stripes.vectors * decoding_cost(root, clauses);
     let strings = scanned * string_cost(clauses);
-    let path = PATH_TYPE.create(rel, &[], ScanPayload::Heap { index: index.map(|index| index.oid) });
+    let uncovered = index.map_or(0, |index| index.uncovered);
+    let path = PATH_TYPE.create(rel, &[], ScanPayload::Heap { index: index.map(|index| index.oid), uncovered });
     path.imitate(model);
     set!(
         path,

@@ -273,7 +273,11 @@ impl State {
             let table = unsafe { scan.table().for_scan() };
             let begin =
                 || HeapScan::begin(table, scan.columnstore(), executor.snapshot(), Box::new(self.filter.clone()));
-            Rc::new(RefCell::new(executor.context().run(begin)))
+            let heap = executor.context().run(begin);
+            if let Some(assumed) = scan.private(planning::UNCOVERED).ints().first() {
+                heap.check_plan(assumed.cast_unsigned()).or_raise();
+            }
+            Rc::new(RefCell::new(heap))
         })
     }
 

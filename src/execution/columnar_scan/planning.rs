@@ -30,6 +30,8 @@ pub(super) static PATH_TYPE: PathType<ScanPayload> = PathType::new(node::NAME, &
 pub(super) const PREFILTER: usize = 0;
 pub(super) const CHUNKS: usize = 1;
 pub(super) const COLUMNSTORE: usize = 2;
+/// With that index, the number of uncovered blocks that the plan's cost assumed.
+pub(super) const UNCOVERED: usize = 3;
 
 /// Decoding a vector of one column, in units of `seq_page_cost`.
 const DECODING_COST: f64 = 0.5;
@@ -346,7 +348,7 @@ fn path(root: Planner, rel: PlannerRel, workers: i32, estimate: &Estimate) -> Re
 #[derive(Clone, Copy)]
 pub(super) enum ScanPayload {
     Columnar,
-    Heap { index: Option<Oid> },
+    Heap { index: Option<Oid>, uncovered: u32 },
 }
 
 impl Payload for ScanPayload {
@@ -359,7 +361,7 @@ impl Payload for ScanPayload {
         if nodes!(target.exprs).items::<pg_sys::Var>().any(|var| columns::is_jsonb(var.vartype)) {
             JSON_SCANS.set(json_scans() + 1);
         }
-        let (mut private, chunks) = ([NodeList::EMPTY; 3], root.entry(rel).covered_tables());
+        let (mut private, chunks) = ([NodeList::EMPTY; 4], root.entry(rel).covered_tables());
         if !clauses.is_empty() && super::prefilter::is_suitable(root, rel) {
             private[PREFILTER] = NodeList::of_ints([1]);
         }
@@ -368,9 +370,10 @@ impl Payload for ScanPayload {
             root.depend_on_partitions(chunks.oids().into_iter().skip(1));
             rel.exempt_from_pruning();
         }
-        if let Self::Heap { index } = self {
+        if let Self::Heap { index, uncovered } = self {
             let methods = if index.is_some() { &node::INDEX_METHODS } else { &node::HEAP_METHODS };
             private[COLUMNSTORE] = NodeList::of_oids(index);
+            private[UNCOVERED] = NodeList::of_ints(index.map(|_| uncovered.cast_signed()));
             // SAFETY: the plan is new, and both sets of methods create the same node.
             unsafe { (*scan.raw()).methods = &raw const methods.0 };
         }
