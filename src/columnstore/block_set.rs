@@ -19,6 +19,13 @@ pub fn used_blocks(heap: Rel) -> u32 {
     blocks - (0..blocks).rev().take(SEGMENT_BLOCKS as usize).take_while(is_unused).count() as u32
 }
 
+/// Whether VACUUM would try to truncate a heap with this many blocks: a sixteenth at its end is empty, or 1,000 blocks.
+pub fn has_empty_end(heap: Rel, blocks: u32) -> bool {
+    let least = (blocks / 16).min(1000);
+    let is_empty = |block| !SharedPage::lock(Page::read(heap, block)).has_tuples();
+    least > 0 && (blocks - least..blocks).rev().all(is_empty)
+}
+
 /// The number of segments of a heap with this many blocks.
 pub fn segment_count(blocks: u32) -> u32 {
     blocks.div_ceil(SEGMENT_BLOCKS)

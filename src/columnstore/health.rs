@@ -4,6 +4,7 @@ use super::coverage::Coverage;
 use super::listing::{Listed, list};
 use super::{am, settings, vacuum_worker};
 use crate::monitor::health::{self, HealthRow, Status};
+use crate::pg::access::vacuum_options::VacuumOptions;
 use crate::pg::error::OrRaise;
 use crate::pg::transaction::subtransaction;
 use crate::pg::{LockMode, OpenRel, compat, server};
@@ -54,14 +55,14 @@ fn check_coverage(listed: &Listed) -> Option<HealthRow> {
     if coverage.blocks < MIN_BLOCKS || coverage.share() >= LOW_COVERAGE {
         return None;
     }
-    let (cause, hint) = explain(listed, &coverage);
+    let (cause, hint) = explain(listed, &coverage, &VacuumOptions::of(table.rel()));
     let detail =
         format!("Stripes serve {:.0}% of the blocks of table {}. {cause}", coverage.share() * 100.0, listed.table_name);
     Some(HealthRow::new(CHECK, Status::Warn, detail).hint(hint))
 }
 
 /// The main cause of low coverage, and its remedy.
-fn explain(listed: &Listed, coverage: &Coverage) -> (String, String) {
+fn explain(listed: &Listed, coverage: &Coverage, options: &VacuumOptions) -> (String, String) {
     let uncovered = coverage.uncovered();
     let oversized = uncovered - coverage.unvacuumed - coverage.refreshable;
     let holder = oldest_holder().filter(|_| coverage.unvacuumed * 2 > uncovered);
@@ -74,8 +75,11 @@ fn explain(listed: &Listed, coverage: &Coverage) -> (String, String) {
             Some(pid) => {
                 format!("VACUUM cannot mark changed blocks all-visible while the transaction of process {pid} runs.")
             }
-            None if !vacuum_worker::is_allowed() || !listed.allows_vacuum => {
+            None if !vacuum_worker::is_allowed() || !options.allows_autovacuum() => {
                 "Changed blocks need VACUUM, and autovacuum is off.".into()
+            }
+            None if options.postpones_autovacuum() || !options.allows_index_cleanup() => {
+                "Changed blocks need VACUUM, which the table's storage parameters restrict.".into()
             }
             None => "Most blocks have changed since the last VACUUM.".into(),
         };

@@ -10,6 +10,7 @@ use super::refresh::{self, DUE_SHARE, Refresher};
 use super::segment::Segment;
 use super::{am, block_set, settings, vacuum_worker};
 use crate::columnar::mover::throttle::Throttle;
+use crate::pg::access::vacuum_options::VacuumOptions;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::{LockMode, OpenRel, server};
@@ -57,6 +58,11 @@ struct Pass {
     is_quiet: bool,
     /// The table is being written to, and its last VACUUMs have left most blocks changed.
     outruns_vacuum: bool,
+    /// The job has not vacuumed the table yet.
+    is_before_vacuum: bool,
+    may_vacuum: bool,
+    /// The VACUUM before the index's build has left empty blocks, for which autovacuum no longer sees a reason to come.
+    needs_truncation: bool,
     next_segment: u32,
     coverage: Coverage,
     /// The blocks that a refresh could add after a VACUUM.
@@ -118,7 +124,7 @@ fn run(context: &JobContext) -> Result<JobReport, JobError> {
             break;
         }
         if let Some(pass) = state.continue_pass(context, listed, deadline, &mut report)
-            && state.wants_vacuum(listed, &pass)
+            && state.wants_vacuum(&pass)
         {
             to_vacuum.push((listed, pass.coverage.unvacuumed));
         }
@@ -165,7 +171,8 @@ impl State {
             let is_quiet = self.seen.is_some_and(|(writes, ..)| writes == listed.writes);
             self.seen = Some((listed.writes, listed.generation, Instant::now()));
             let outruns_vacuum = !is_quiet && self.vacuum.failures >= VOLATILE_BACKOFF;
-            Pass { is_quiet, outruns_vacuum, ..Pass::default() }
+            let is_before_vacuum = self.vacuum.running.is_none() && self.vacuum.not_before.is_none();
+            Pass { is_quiet, outruns_vacuum, is_before_vacuum, ..Pass::default() }
         });
         self.has_more = true;
         let what = format!("refreshing columnstore index {}", listed.index_name);
@@ -189,17 +196,17 @@ impl State {
             return None;
         }
         self.has_more = pass.coverage.refreshable > pass.refreshed_blocks
+            || pass.needs_truncation
             || pass.coverage.unvacuumed as f64 > QUIET_VACUUM_SHARE * pass.coverage.blocks as f64;
         Some(pass)
     }
 
-    fn wants_vacuum(&self, listed: &Listed, pass: &Pass) -> bool {
+    fn wants_vacuum(&self, pass: &Pass) -> bool {
         let share = if pass.is_quiet { QUIET_VACUUM_SHARE } else { DUE_SHARE };
-        listed.allows_vacuum
+        pass.may_vacuum
             && self.vacuum.is_due()
             && pass.coverage.blocks >= MIN_VACUUM_BLOCKS
-            && pass.vacuum_gain as f64 > share * pass.coverage.blocks as f64
-            && vacuum_worker::is_allowed()
+            && (pass.vacuum_gain as f64 > share * pass.coverage.blocks as f64 || pass.needs_truncation)
     }
 }
 
@@ -256,6 +263,12 @@ fn advance(
             return Ok(Outcome::Interrupted);
         }
     }
+    let options = VacuumOptions::of(table);
+    pass.may_vacuum = vacuum_worker::may_vacuum(&options);
+    pass.needs_truncation = pass.is_before_vacuum
+        && pass.may_vacuum
+        && options.allows_truncation()
+        && block_set::has_empty_end(table, heap_blocks);
     // Cached plans have chosen their scans by the coverage.
     if pass.refreshed_blocks * 4 > pass.coverage.blocks {
         table.invalidate();

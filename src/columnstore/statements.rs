@@ -114,8 +114,9 @@ fn vacuum_if_needed(table: Oid) -> bool {
     if is_needed && is_possible && server::owns(table) {
         // Rows become all-visible only once their commit is flushed, which a later asynchronous commit can delay.
         server::replication::flush_wal();
-        as_owner(heap.rel().owner(), || heap.vacuum(false));
+        as_owner(heap.rel().owner(), || heap.vacuum_before_ddl());
     }
+    // The statement may now wait for the table, which could deadlock if it held any lock on that or its indexes.
     heap.unlock();
     !is_needed || is_possible
 }

@@ -75,9 +75,9 @@ impl Cleanup {
         if !is_bloated {
             self.rounds = 0;
         }
-        let shrinks = is_bloated && self.rounds < MAX_ROUNDS && storage.allows_truncation();
+        let shrinks = is_bloated && self.rounds < MAX_ROUNDS && storage.options().allows_truncation();
         let dead_tuples = table_stats::dead_rows(storage.rel()).max(0) as u64;
-        if !storage.allows_automatic_vacuum() || !(shrinks || dead_tuples >= MIN_DEAD_TUPLES) {
+        if !storage.options().allows_autovacuum() || !(shrinks || dead_tuples >= MIN_DEAD_TUPLES) {
             return Next::AfterChange;
         }
         let pages = storage.pages_to_read();

@@ -1,5 +1,6 @@
 //! Vacuums one heap: within the current transaction, as VACUUM does after it has locked the relation, or in a worker.
 
+use super::vacuum_options::VacuumOptions;
 use crate::ffi::externs::guarded;
 use crate::pg_sys::{self, BlockNumber, VacOptValue};
 use crate::{LockMode, OpenRel, server};
@@ -46,43 +47,62 @@ impl LockedHeap {
         pages
     }
 
-    fn options(&self) -> Option<&pg_sys::StdRdOptions> {
-        // SAFETY: the options of a heap are null or standard, and no invalidation is processed while they are read.
-        unsafe { (*self.rel().raw()).rd_options.cast::<pg_sys::StdRdOptions>().as_ref() }
-    }
-
-    /// False with the storage parameter `autovacuum_enabled = off`.
-    pub fn allows_automatic_vacuum(&self) -> bool {
-        self.options().is_none_or(|options| options.autovacuum.enabled)
-    }
-
-    /// False with the storage parameter `vacuum_truncate = off`.
-    pub fn allows_truncation(&self) -> bool {
-        self.options().is_none_or(|options| {
-            #[cfg(feature = "pg18")]
-            if !options.vacuum_truncate_set {
-                return true;
-            }
-            options.vacuum_truncate
-        })
+    pub fn options(&self) -> VacuumOptions {
+        VacuumOptions::of(self.rel())
     }
 
     /// Always cleans the indexes. Truncation waits up to five seconds for other sessions.
     pub fn vacuum(&self, truncates: bool) {
-        let mut params = pg_sys::VacuumParams {
-            options: pg_sys::VACOPT_VACUUM,
-            freeze_min_age: -1,
-            freeze_table_age: -1,
-            multixact_freeze_min_age: -1,
-            multixact_freeze_table_age: -1,
-            log_min_duration: -1,
-            index_cleanup: VacOptValue::VACOPTVALUE_ENABLED,
-            truncate: if truncates { VacOptValue::VACOPTVALUE_ENABLED } else { VacOptValue::VACOPTVALUE_DISABLED },
-            nworkers: -1,
-            ..Default::default()
-        };
+        self.run(pg_sys::VacuumParams { truncate: option_value(truncates), ..default_params() });
+    }
+
+    /// Uses the table's freeze ages and `vacuum_index_cleanup`, and keeps no lock on its indexes.
+    ///
+    /// It does not truncate, because standbys would hold the exclusive lock until the transaction ends.
+    pub fn vacuum_before_ddl(&self) {
+        let options = self.options();
+        let mut params = default_params();
+        params.index_cleanup = option_value(options.allows_index_cleanup());
+        if let Some(own) = options.autovacuum() {
+            params.freeze_min_age = own.freeze_min_age;
+            params.freeze_table_age = own.freeze_table_age;
+            params.multixact_freeze_min_age = own.multixact_freeze_min_age;
+            params.multixact_freeze_table_age = own.multixact_freeze_table_age;
+        }
+        self.run(params);
+        for oid in self.rel().index_oids() {
+            let index = OpenRel::index(oid, LockMode::RowExclusive);
+            if index.rel().is_ready_index() {
+                // SAFETY: VACUUM has left this lock on each ready index, and the table's lock has kept their set unchanged.
+                unsafe { pg_sys::UnlockRelationOid(oid, LockMode::RowExclusive.raw()) };
+            }
+            index.unlock(LockMode::RowExclusive);
+        }
+    }
+
+    fn run(&self, mut params: pg_sys::VacuumParams) {
         // SAFETY: the relation is a heap with VACUUM's lock, and a null strategy stands for the default.
         unsafe { heap_vacuum_rel(self.rel().raw(), &mut params, std::ptr::null_mut()) }
+    }
+}
+
+fn option_value(is_on: bool) -> VacOptValue::Type {
+    if is_on { VacOptValue::VACOPTVALUE_ENABLED } else { VacOptValue::VACOPTVALUE_DISABLED }
+}
+
+/// A serial VACUUM with index cleanup and the session's freeze ages, without truncation.
+fn default_params() -> pg_sys::VacuumParams {
+    pg_sys::VacuumParams {
+        options: pg_sys::VACOPT_VACUUM,
+        freeze_min_age: -1,
+        freeze_table_age: -1,
+        multixact_freeze_min_age: -1,
+        multixact_freeze_table_age: -1,
+        log_min_duration: -1,
+        index_cleanup: option_value(true),
+        truncate: option_value(false),
+        nworkers: -1,
+        ..Default::default()
     }
 }
 
@@ -106,16 +126,19 @@ const PROC_ARRAY_LOCK: usize = 4;
 
 // PRIVATE: [session] Sets `PortalContext` for a VACUUM that has no portal, as an autovacuum worker does.
 // Check: `ExecVacuum` and `vacuum` create their memory context below it.
-/// Runs a VACUUM statement for one table in transactions of its own. It cleans the indexes, skips a locked table, and
-/// leaves truncation and the TOAST relation to autovacuum. Call it between the transactions of a worker, in a memory
-/// context that outlives them.
-pub fn vacuum_in_worker(table: pg_sys::Oid) {
-    const STATEMENT: &std::ffi::CStr =
-        c"VACUUM (INDEX_CLEANUP on, TRUNCATE off, PROCESS_TOAST off, SKIP_LOCKED, PARALLEL 0)";
+/// Runs a VACUUM statement for one table in transactions of its own. It skips a locked table, and truncates as the table's
+/// options say. The TOAST relation has its own statistics, and is left to autovacuum. Call it between the transactions
+/// of a worker, in a memory context that outlives them.
+pub fn vacuum_in_worker(table: pg_sys::Oid, cleans_indexes: bool) {
+    let text = if cleans_indexes {
+        c"VACUUM (INDEX_CLEANUP on, PROCESS_TOAST off, SKIP_LOCKED, PARALLEL 0)"
+    } else {
+        c"VACUUM (INDEX_CLEANUP off, PROCESS_TOAST off, SKIP_LOCKED, PARALLEL 0)"
+    };
     let memory = crate::memory::Context::current();
     // SAFETY: the text is one VACUUM statement. Its tree and the portal context outlive the transactions that VACUUM commits.
     unsafe {
-        let parsed = pg_sys::raw_parser(STATEMENT.as_ptr(), pg_sys::RawParseMode::RAW_PARSE_DEFAULT);
+        let parsed = pg_sys::raw_parser(text.as_ptr(), pg_sys::RawParseMode::RAW_PARSE_DEFAULT);
         let statement = (*pg_sys::list_nth(parsed, 0).cast::<pg_sys::RawStmt>()).stmt.cast::<pg_sys::VacuumStmt>();
         let relation = pg_sys::makeVacuumRelation(std::ptr::null_mut(), table, std::ptr::null_mut());
         (*statement).rels = pg_sys::lappend(std::ptr::null_mut(), relation.cast());

@@ -27,4 +27,5 @@ pub mod storage_index;
 pub mod table_stats;
 pub mod tid;
 pub mod tuple;
+pub mod vacuum_options;
 pub mod visibility_map;
