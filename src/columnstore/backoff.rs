@@ -22,7 +22,7 @@ pub fn after_refresh(old: &Entry) -> u8 {
 }
 
 impl Segment {
-    fn is_younger_than(&self, naptimes: i64) -> bool {
+    pub(super) fn is_younger_than(&self, naptimes: i64) -> bool {
         let age = clock_timestamp().saturating_sub(self.entry.refreshed_at);
         (0..settings::naptime().as_micros() as i64 * naptimes).contains(&age)
     }

@@ -13,13 +13,16 @@ pub struct Listed {
     pub writes: i64,
     /// Changes with each VACUUM and rewrite.
     pub generation: i64,
+    /// Those of the index.
+    pub scans: i64,
 }
 
 /// Omits temporary tables, and on a standby also unlogged ones.
 pub fn list() -> Vec<Listed> {
     const QUERY: &str = "SELECT i.oid, t.oid, i.oid::regclass::text, t.oid::regclass::text, \
         pg_stat_get_tuples_inserted(t.oid) + pg_stat_get_tuples_updated(t.oid) + pg_stat_get_tuples_deleted(t.oid), \
-        pg_stat_get_vacuum_count(t.oid) + pg_stat_get_autovacuum_count(t.oid) + i.relfilenode::int8 \
+        pg_stat_get_vacuum_count(t.oid) + pg_stat_get_autovacuum_count(t.oid) + i.relfilenode::int8, \
+        pg_stat_get_numscans(i.oid) \
         FROM pg_class i JOIN pg_index x ON x.indexrelid = i.oid JOIN pg_class t ON t.oid = x.indrelid \
         WHERE i.relam = (SELECT oid FROM pg_am WHERE amname = 'columnstore') AND i.relkind = 'i' AND x.indisvalid \
         AND (i.relpersistence = 'p' OR i.relpersistence = 'u' AND NOT pg_is_in_recovery()) ORDER BY 1";
@@ -31,6 +34,7 @@ pub fn list() -> Vec<Listed> {
             table_name: row.value(4),
             writes: row.value(5),
             generation: row.value(6),
+            scans: row.value(7),
         })
     })
 }

@@ -1,11 +1,12 @@
 //! The maintenance job: refreshes segments, and asks for VACUUM where blocks are not all-visible.
 //!
-//! While a table is written to, work starts when it adds a tenth of the blocks. The rest follows once the table is quiet.
+//! A refresh must [repay](super::payback) its cost. VACUUM waits for a tenth of the blocks while the table is written to.
 
 use super::backoff::{MAX_BACKOFF, VOLATILE_BACKOFF};
-use super::coverage::Coverage;
+use super::coverage::{self, Coverage};
 use super::directory::Directory;
 use super::listing::{Listed, list};
+use super::payback::Ledger;
 use super::refresh::{self, DUE_SHARE, Refresher};
 use super::segment::Segment;
 use super::{am, block_set, settings, vacuum_worker};
@@ -40,7 +41,7 @@ thread_local! {
 }
 
 /// What the job remembers of an index.
-#[derive(Default, Clone, Copy)]
+#[derive(Default)]
 struct State {
     /// The table's statistics when the last pass began, and its time.
     seen: Option<(i64, i64, Instant)>,
@@ -48,6 +49,11 @@ struct State {
     pass: Option<Pass>,
     /// The last pass has left work for later.
     has_more: bool,
+    /// It has left refreshable blocks, which further scans can make worth a refresh.
+    awaits_scans: bool,
+    /// The index's scans when it began.
+    scans: i64,
+    ledger: Ledger,
     pace: Throttle,
     vacuum: VacuumState,
 }
@@ -63,11 +69,15 @@ struct Pass {
     may_vacuum: bool,
     /// The VACUUM before the index's build has left empty blocks, for which autovacuum no longer sees a reason to come.
     needs_truncation: bool,
+    /// The index's scans since the previous pass.
+    new_scans: u64,
     next_segment: u32,
     coverage: Coverage,
     /// The blocks that a refresh could add after a VACUUM.
     vacuum_gain: u64,
     refreshed_blocks: u64,
+    /// A refresh that would repay has to wait.
+    has_postponed: bool,
 }
 
 #[derive(Default, Clone, Copy)]
@@ -154,7 +164,8 @@ impl State {
         let Some((writes, generation, time)) = self.seen else { return true };
         let has_vacuumed = self.vacuum.running.is_some() && !vacuum_worker::is_running();
         let has_changed = writes != listed.writes || generation != listed.generation;
-        let delay = if has_changed || self.has_more { settings::naptime() } else { RECHECK_INTERVAL };
+        let was_scanned = self.awaits_scans && self.scans != listed.scans;
+        let delay = if has_changed || was_scanned || self.has_more { settings::naptime() } else { RECHECK_INTERVAL };
         self.pass.is_some() || has_vacuumed || (time.elapsed() >= delay && self.pace.due())
     }
 
@@ -172,11 +183,14 @@ impl State {
             self.seen = Some((listed.writes, listed.generation, Instant::now()));
             let outruns_vacuum = !is_quiet && self.vacuum.failures >= VOLATILE_BACKOFF;
             let is_before_vacuum = self.vacuum.running.is_none() && self.vacuum.not_before.is_none();
-            Pass { is_quiet, outruns_vacuum, is_before_vacuum, ..Pass::default() }
+            let new_scans = u64::try_from(listed.scans - self.scans).unwrap_or(0);
+            self.scans = listed.scans;
+            Pass { is_quiet, outruns_vacuum, is_before_vacuum, new_scans, ..Pass::default() }
         });
         self.has_more = true;
         let what = format!("refreshing columnstore index {}", listed.index_name);
-        let step = || context.attempt(&what, || advance(listed, &mut pass, deadline, report).or_raise());
+        let ledger = &mut self.ledger;
+        let step = || context.attempt(&what, || advance(listed, &mut pass, ledger, deadline, report).or_raise());
         let outcome = self.pace.measure_step(step);
         context.progress();
         if outcome == Some(Outcome::Interrupted) {
@@ -195,7 +209,8 @@ impl State {
         if outcome != Some(Outcome::Complete) {
             return None;
         }
-        self.has_more = pass.coverage.refreshable > pass.refreshed_blocks
+        self.awaits_scans = pass.coverage.refreshable > pass.refreshed_blocks;
+        self.has_more = pass.has_postponed
             || pass.needs_truncation
             || pass.coverage.unvacuumed as f64 > QUIET_VACUUM_SHARE * pass.coverage.blocks as f64;
         Some(pass)
@@ -222,6 +237,7 @@ enum Outcome {
 fn advance(
     listed: &Listed,
     pass: &mut Pass,
+    ledger: &mut Ledger,
     deadline: Instant,
     report: &mut JobReport,
 ) -> Result<Outcome, OrochiError> {
@@ -248,7 +264,10 @@ fn advance(
         if !segment.is_waiting() {
             pass.vacuum_gain += u64::from(segment.unvacuumed_blocks());
         }
-        if is_due(&segment, pass.is_quiet) {
+        let repays = ledger.repays(&segment, pass.new_scans);
+        if repays && segment.is_waiting() {
+            pass.has_postponed = true;
+        } else if repays {
             let refresher = match &mut refresher {
                 Some(refresher) => refresher,
                 None => refresher.insert(Refresher::new(table, directory, heap_blocks)?),
@@ -256,7 +275,10 @@ fn advance(
             if refresher.can_refresh(&segment) {
                 refresher.refresh(&segment)?;
                 pass.refreshed_blocks += u64::from(segment.refreshable_blocks());
+                ledger.note_refresh(&segment);
                 report.work_done += 1;
+            } else {
+                pass.has_postponed = true;
             }
         }
         if Instant::now() >= deadline {
@@ -270,13 +292,11 @@ fn advance(
         && options.allows_truncation()
         && block_set::has_empty_end(table, heap_blocks);
     // Cached plans have chosen their scans by the coverage.
-    if pass.refreshed_blocks * 4 > pass.coverage.blocks {
+    let uncovered = pass.coverage.uncovered();
+    if pass.refreshed_blocks * 4 > pass.coverage.blocks
+        || coverage::is_far_more(uncovered, uncovered - pass.refreshed_blocks)
+    {
         table.invalidate();
     }
     Ok(Outcome::Complete)
-}
-
-fn is_due(segment: &Segment, is_quiet: bool) -> bool {
-    let least = if is_quiet { 0.0 } else { DUE_SHARE * segment.blocks.len() as f64 };
-    f64::from(segment.refreshable_blocks()) > least && !segment.is_waiting()
 }

@@ -6,7 +6,7 @@
 //! - [`directory`], [`block_set`], [`space`]: the pages of the index. [`segment`]: the state of one segment.
 //! - [`am`], [`build`], [`statements`]: index callbacks and DDL. [`refresh`]: copies a segment.
 //! - [`scan`], [`heap_rows`]: reading.
-//! - [`listing`], [`maintenance`], [`backoff`], [`vacuum_worker`]: background refreshes.
+//! - [`listing`], [`maintenance`], [`payback`], [`backoff`], [`vacuum_worker`]: background refreshes.
 //! - [`coverage`], [`health`], [`check`], [`sql`]: inspection.
 
 pub mod am;
@@ -21,6 +21,7 @@ pub mod heap_rows;
 mod listing;
 mod maintenance;
 mod pause;
+mod payback;
 mod refresh;
 pub mod scan;
 pub mod segment;

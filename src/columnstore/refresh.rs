@@ -20,7 +20,7 @@ use crate::pg::{Rel, compat};
 use orochi_encoding::{EncodingError, Limits};
 use std::ops::Range;
 
-/// A refresh is due when this share of a segment's blocks can be added.
+/// A refresh or a VACUUM costs at least as much as a scan of this share of the blocks.
 pub const DUE_SHARE: f64 = 0.1;
 
 /// Whether stripes can be built and read for a table. With `old_snapshot_threshold`, a snapshot would not protect a refresh.
