@@ -4,6 +4,7 @@ use super::block_set::{self, SEGMENT_BLOCKS};
 use super::directory::Directory;
 use super::refresh::{self, Refresher};
 use super::segment::Segment;
+use super::statements;
 use crate::pg::check_for_interrupts;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::index::build_scan::parallel::{Participant, build_worker};
@@ -25,10 +26,10 @@ struct Shared {
 
 build_worker!(orochi_columnstore_build_main, take_part);
 
-/// Copies all all-visible blocks, and returns the number of their rows.
+/// Copies all all-visible blocks, and returns the number of their rows. ALTER TABLE leaves that to the job.
 pub fn fill(build: &Build) -> Result<u64, OrochiError> {
     crate::workers::ask_at_commit();
-    if !refresh::is_possible(build.table) {
+    if !refresh::is_possible(build.table) || statements::defers_builds() {
         return Ok(0);
     }
     let heap_blocks = block_set::used_blocks(build.table);

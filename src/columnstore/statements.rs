@@ -8,12 +8,38 @@ use crate::pg::node::{NodeRef, Ref, c_string, child, field, items};
 use crate::pg::pg_sys::panic::ErrorReport;
 use crate::pg::pg_sys::{AlterTableStmt, AlterTableType, IndexStmt, NodeTag, Oid};
 use crate::pg::server::identity::CurrentUser;
+use crate::pg::session_state::Scoped;
 use crate::pg::transaction::state;
 use crate::pg::{LockMode, OpenRel, partition, pg_sys, server, spi};
 use pgrx::{PgLogLevel, PgSqlErrorCode, pg_guard};
+use std::cell::Cell;
 
 /// A table is vacuumed before its index is built if one in this many blocks is not all-visible.
 const VACUUM_RATIO: u32 = 100;
+
+thread_local! {
+    static DEFERS_BUILDS: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Whether an ALTER TABLE can build an index although it reads no rows. Allocates nothing.
+#[inline]
+pub fn may_build_implicitly(statement: NodeRef) -> bool {
+    statement.as_alter_table().is_some_and(|alter| {
+        items!(alter.cmds, AlterTableCmd).any(|command| {
+            matches!(command.subtype, AlterTableType::AT_AlterColumnType | AlterTableType::AT_AttachPartition)
+        })
+    })
+}
+
+/// Runs such a statement. Its columnstore indexes start empty, and the job fills them once the table is no longer locked.
+pub fn deferring_builds(body: &dyn Fn()) {
+    let _deferring = Scoped::set(&DEFERS_BUILDS, true);
+    body();
+}
+
+pub(super) fn defers_builds() -> bool {
+    DEFERS_BUILDS.get()
+}
 
 /// Allocates nothing.
 #[inline]

@@ -313,7 +313,8 @@ impl Call {
                     }
                 }
                 NodeTag::T_AlterTableStmt => {
-                    self.alter_table(statement);
+                    let may_build = columnstore::statements::may_build_implicitly(node);
+                    wrap_if(may_build, &columnstore::statements::deferring_builds, &|| self.alter_table(statement));
                     after_alter_table(statement);
                 }
                 // Only such a REINDEX can be concurrent, and its failure aborts the whole transaction.
