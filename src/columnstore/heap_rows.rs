@@ -219,6 +219,20 @@ impl HeapRows {
         }
     }
 
+    /// The end of the rows from `first` on whose wanted values, detoasted, have about this many bytes. All must be located.
+    pub(super) fn end_of_bytes(&self, first: usize, limit: usize) -> usize {
+        let is_varlena = |column: &usize| self.columns[*column].is_wanted && self.columns[*column].len == -1;
+        let varlenas = Vec::from_iter((0..self.columns.len()).filter(is_varlena));
+        let mut bytes = 0;
+        for row in first..self.batch.len() {
+            bytes += varlenas.iter().map(|column| detoasted_bytes(self.field(*column, row))).sum::<usize>();
+            if bytes >= limit {
+                return row + 1;
+            }
+        }
+        self.batch.len()
+    }
+
     /// All values of a located column of 2, 4 or 8 bytes, extended with their sign. `None` for other columns, or if a row has none.
     pub fn words(&self, column: usize) -> Option<Vec<i64>> {
         fn read<const N: usize>(bytes: &[u8], starts: &[u32], word: impl Fn([u8; N]) -> i64) -> Vec<i64> {
@@ -321,6 +335,20 @@ impl Column {
             _ => None,
         };
         len.map_or(bytes.len() as u32 + 1, |len| start + len)
+    }
+}
+
+/// The length of a compressed or out-of-line varlena after detoasting; 0 for others, which the pages bound.
+#[inline]
+fn detoasted_bytes(field: Field) -> usize {
+    const COMPRESSED: u8 = 0b10;
+    const SIZE_MASK: u32 = (1 << 30) - 1;
+    match field {
+        Field::Value([TOAST_POINTER, _, a, b, c, d, ..]) => u32::from_ne_bytes([*a, *b, *c, *d]) as usize,
+        Field::Value([header, _, _, _, a, b, c, d, ..]) if header & 0b11 == COMPRESSED => {
+            (u32::from_ne_bytes([*a, *b, *c, *d]) & SIZE_MASK) as usize
+        }
+        _ => 0,
     }
 }
 

@@ -4,7 +4,7 @@
 //! block is all-visible and *current*, and from the heap otherwise.
 //!
 //! - [`directory`], [`block_set`], [`space`]: the pages of the index. [`segment`]: the state of one segment.
-//! - [`am`], [`build`], [`statements`]: index callbacks and DDL. [`refresh`]: copies a segment.
+//! - [`am`], [`build`], [`statements`]: index callbacks and DDL. [`refresh`]: copies a segment, within a [`budget`].
 //! - [`scan`], [`heap_rows`]: reading.
 //! - [`listing`], [`maintenance`], [`payback`], [`backoff`], [`vacuum_worker`]: background refreshes.
 //! - [`coverage`], [`health`], [`check`], [`sql`]: inspection.
@@ -12,6 +12,7 @@
 pub mod am;
 mod backoff;
 mod block_set;
+mod budget;
 mod build;
 mod check;
 pub mod coverage;

@@ -1,6 +1,7 @@
 //! Copies the all-visible blocks of a segment into a new stripe, and publishes it.
 
 use super::block_set::{self, BlockSet, SEGMENT_BLOCKS};
+use super::budget::Budget;
 use super::directory::{Directory, Entry};
 use super::heap_rows::{self, HeapRows};
 use super::pause::{self, Point};
@@ -17,7 +18,7 @@ use crate::pg::server::backend::clock_timestamp;
 use crate::pg::transaction::ids::top_full_xid;
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{Rel, compat};
-use orochi_encoding::{EncodingError, Limits};
+use orochi_encoding::EncodingError;
 use std::ops::Range;
 
 /// A refresh or a VACUUM costs at least as much as a scan of this share of the blocks.
@@ -49,15 +50,16 @@ pub struct Refresher<'r> {
     columns: Vec<bool>,
     rows: HeapRows,
     space: Space,
+    budget: Budget,
 }
 
 impl<'r> Refresher<'r> {
     /// For an index that is being filled for the first time, by any number of processes. Their leader has a snapshot, or a lock
     /// that excludes writers.
-    pub fn for_build(table: Rel<'r>, directory: Directory<'r>) -> Self {
+    pub fn for_build(table: Rel<'r>, directory: Directory<'r>, budget: Budget) -> Self {
         let columns = am::indexed_columns(directory.index());
         let rows = HeapRows::new(table.descriptor(), &columns);
-        Self { table, directory, reader: BlockReader::new(table), columns, rows, space: Space::default() }
+        Self { table, directory, reader: BlockReader::new(table), columns, rows, space: Space::default(), budget }
     }
 
     /// For a valid index that the caller has locked in SHARE UPDATE EXCLUSIVE mode, which excludes other refreshes.
@@ -66,7 +68,8 @@ impl<'r> Refresher<'r> {
             return Err(OrochiError::Internal("cannot refresh a columnstore index without a snapshot".into()));
         }
         directory.extend_to(block_set::segment_count(heap_blocks))?;
-        let mut refresher = Self { space: Space::survey(table, directory)?, ..Self::for_build(table, directory) };
+        let mut refresher =
+            Self { space: Space::survey(table, directory)?, ..Self::for_build(table, directory, Budget::whole()) };
         refresher.clear_truncated_segments(heap_blocks)?;
         Ok(refresher)
     }
@@ -88,9 +91,14 @@ impl<'r> Refresher<'r> {
     }
 
     /// Replaces the stripe of a segment, and returns the number of rows in the new one.
+    ///
+    /// With only a share of the memory, it leaves a segment that does not fit unchanged.
     pub fn refresh(&mut self, segment: &Segment) -> Result<u32, OrochiError> {
         let blocks = segment.blocks.clone();
         let copied = self.copy(blocks.clone())?;
+        if copied.excess.is_some() && self.budget < Budget::whole() {
+            return Ok(0);
+        }
         let new = self.write(copied)?;
         let retired = segment.entry.stripe_blocks();
         // Every snapshot that has seen the old entry treats this transaction as running.
@@ -114,7 +122,8 @@ impl<'r> Refresher<'r> {
     }
 
     fn copy(&mut self, blocks: Range<u32>) -> Result<Copied, OrochiError> {
-        let builder = StripeBuilder::for_columns(self.table, &self.columns).map_err(|error| self.failed(error))?;
+        let builder = StripeBuilder::for_columns(self.table, &self.columns, self.budget.limits());
+        let builder = builder.map_err(|error| self.failed(error))?;
         let mut copied = Copied { builder, counts: RowCounts::new(), blocks: BlockSet::default(), excess: None };
         // The map only saves reading pages that are unlikely to qualify.
         let mut candidates = BlockSet::all_visible(self.table, blocks.clone());
@@ -137,23 +146,34 @@ impl<'r> Refresher<'r> {
 
     /// Adds the rows of the copied pages to the stripe, until that is full.
     fn copy_rows(&mut self, copied: &mut Copied) -> Result<(), OrochiError> {
-        let descriptor = self.table.descriptor();
         while self.rows.next_batch()? {
-            let tuples = self.rows.tuples();
-            if copied.builder.memory() >= Limits::default().stripe_bytes {
-                copied.excess = tuples.first().map(|tuple| tuple.tid().block() % SEGMENT_BLOCKS);
-                break;
-            }
-            tuples.iter().for_each(|tuple| copied.counts.0[(tuple.tid().block() % SEGMENT_BLOCKS) as usize] += 1);
-            let mut remaining = 0..tuples.len();
             self.rows.locate_all()?;
-            while !remaining.is_empty() {
-                let values_of = |column| self.rows.datums(descriptor, column, remaining.clone());
-                let first = copied.builder.rows().into();
-                // SAFETY: the rows and the builder have the table's row type, and each iterator has a value for each remaining row.
-                let pushed = unsafe { copied.builder.push_columns(first, remaining.len(), values_of) };
-                remaining.start += pushed.map_err(|error| self.failed(error))?;
+            let mut first = 0;
+            while let Some(tuple) = self.rows.tuples().get(first) {
+                if copied.builder.memory() >= self.budget.limits().stripe_bytes {
+                    copied.excess = Some(tuple.tid().block() % SEGMENT_BLOCKS);
+                    return Ok(());
+                }
+                let end = self.rows.end_of_bytes(first, self.budget.step_bytes());
+                self.push_rows(copied, first..end)?;
+                first = end;
             }
+        }
+        Ok(())
+    }
+
+    /// Adds some rows of the current batch, whose columns are located.
+    fn push_rows(&self, copied: &mut Copied, mut remaining: Range<usize>) -> Result<(), OrochiError> {
+        let descriptor = self.table.descriptor();
+        for tuple in &self.rows.tuples()[remaining.clone()] {
+            copied.counts.0[(tuple.tid().block() % SEGMENT_BLOCKS) as usize] += 1;
+        }
+        while !remaining.is_empty() {
+            let values_of = |column| self.rows.datums(descriptor, column, remaining.clone());
+            let first = copied.builder.rows().into();
+            // SAFETY: the rows and the builder have the table's row type, and each iterator has a value for each remaining row.
+            let pushed = unsafe { copied.builder.push_columns(first, remaining.len(), values_of) };
+            remaining.start += pushed.map_err(|error| self.failed(error))?;
         }
         Ok(())
     }
@@ -161,11 +181,13 @@ impl<'r> Refresher<'r> {
     /// Writes the stripe to free pages, and returns its entry.
     fn write(&mut self, Copied { builder, counts, blocks, excess }: Copied) -> Result<Entry, OrochiError> {
         let current = blocks.and(&BlockSet::first(excess.unwrap_or(SEGMENT_BLOCKS) as usize));
+        // The job has more memory than a session that has lowered the setting, and tries again.
+        let lasting_excess = excess.filter(|_| self.budget >= Budget::configured());
         let entry = Entry {
             current,
             // The first excess block may have some of its rows in the stripe, which readers must hide.
             copied_blocks: (current.count() + u32::from(excess.is_some())) as u16,
-            excess_blocks: excess.map_or(0, |first| SEGMENT_BLOCKS - first) as u16,
+            excess_blocks: lasting_excess.map_or(0, |first| SEGMENT_BLOCKS - first) as u16,
             ..Entry::default()
         };
         if builder.rows() == 0 {

@@ -42,11 +42,11 @@ impl StripeBuilder {
     }
 
     /// A builder for some columns of a heap, in input order. The caller passes NULLs for the others, up to the last one in `is_stored`.
-    pub fn for_columns(table: Rel, is_stored: &[bool]) -> Result<Self> {
+    pub fn for_columns(table: Rel, is_stored: &[bool], limits: Limits) -> Result<Self> {
         let types = &columns::column_types(table.descriptor())[..is_stored.len()];
         let mut shredded = shredded_columns(table);
         shredded.retain(|column| is_stored.get(*column) == Some(&true));
-        Self::with_types(table, types, &Options::default(), Limits::default(), &[], &shredded)
+        Self::with_types(table, types, &Options::default(), limits, &[], &shredded)
     }
 
     fn with_types(

@@ -14,6 +14,14 @@ pub fn maintenance_work_mem_kb() -> i32 {
     setting!(maintenance_work_mem)
 }
 
+/// The value to which RESET returns.
+pub fn configured_maintenance_work_mem_kb() -> i32 {
+    // SAFETY: the setting exists and is an integer, so the result is a C string. It is parsed at once.
+    let text =
+        unsafe { std::ffi::CStr::from_ptr(pg_sys::GetConfigOptionResetString(c"maintenance_work_mem".as_ptr())) };
+    text.to_string_lossy().parse().unwrap_or_else(|_| maintenance_work_mem_kb())
+}
+
 pub fn max_parallel_maintenance_workers() -> usize {
     setting!(max_parallel_maintenance_workers) as usize
 }
