@@ -373,6 +373,9 @@ def test_alter_type_without_rewrite(session):
     assert check(session) == [100]
     for change in ("amount TYPE numeric(30,2)", "amount TYPE numeric", "label TYPE varchar(40)", "label TYPE text"):
         ok(session, f"ALTER TABLE t ALTER {change}")
+        if change == "label TYPE text":
+            assert coverage(session) == 0
+            ok(session, "SELECT orochi.columnstore_refresh('t')")
         assert check(session) == [100]
         assert compare(session, "SELECT label, sum(amount), max(amount * 2) FROM t WHERE amount > 10.255 GROUP BY 1 ORDER BY 1") == [100]
         assert index_file(session) == file or change == "label TYPE text"
@@ -399,6 +402,7 @@ def test_binary_coercible_type(session, old, new, value, condition):
     cover(session)
     assert check(session, columns="id, c") == [100]
     ok(session, f"ALTER TABLE t ALTER c TYPE {new}")
+    ok(session, "SELECT orochi.columnstore_refresh('t')")
     assert compare(session, f"SELECT count(*), min(c), max(c) FROM t WHERE {condition}") == [100]
     check_writes(session, columns="id, c")
 

@@ -30,7 +30,13 @@ def change(session, statement):
 
 
 def wait_for_coverage(session):
-    process.wait_until(lambda: coverage(session) == 1, 120, "the index covers its table")
+    def scan_and_ask():
+        # Only scans repay the refresh of a few blocks.
+        change(session, "DO $$ BEGIN FOR i IN 1..50 LOOP PERFORM count(k) FROM t; END LOOP; END $$")
+        return coverage(session) == 1
+
+    process.wait_until(lambda: coverage(session) > 0.5, 120, "the index covers most of its table")
+    process.wait_until(lambda: coverage(session) == 1 or scan_and_ask(), 120, "the index covers its table")
     assert not ok(session, "SELECT * FROM orochi.columnstore_check('t')")
 
 
