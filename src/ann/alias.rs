@@ -1,10 +1,10 @@
 //! DDL on the extension `vector`, which is either Orochi's alias (`sql/vector/`) or the real pgvector.
 //!
 //! The alias has no members. The vector types belong to `orochi` and follow the alias from schema to schema, so a dump
-//! recreates them where its tables expect them. `place.sql` has the catalog operations.
+//! recreates them where its tables expect them. `place.sql` has the catalog operations, and [`super::placement`] handles drops.
 
 use crate::pg::node::parse_tree::Utility;
-use crate::pg::node::{NodeRef, c_string, child, items, nodes};
+use crate::pg::node::{NodeRef, c_string, child, items};
 use crate::pg::pg_sys::{Node, ObjectType, Oid};
 use crate::pg::server::{self, database};
 use crate::pg::transaction::state::is_read_only;
@@ -15,7 +15,7 @@ use std::ffi::CStr;
 
 const NAME: &CStr = c"vector";
 /// `default_version` in the alias's control file.
-const ALIAS_VERSION: &str = "0.8.99";
+pub(super) const ALIAS_VERSION: &str = "0.8.99";
 
 /// Whether [`intercept`] has to see a statement. Raises nothing.
 ///
@@ -28,9 +28,6 @@ pub unsafe fn may_concern(node: *const Node) -> bool {
         Some(Utility::AlterObjectSchema(alter)) => {
             alter.objectType == ObjectType::OBJECT_EXTENSION
                 && child!(alter.object).is_some_and(|object| object.string_value() == Some(NAME))
-        }
-        Some(Utility::Drop(drop)) => {
-            matches!(drop.removeType, ObjectType::OBJECT_EXTENSION | ObjectType::OBJECT_SCHEMA)
         }
         _ => false,
     }
@@ -54,18 +51,6 @@ fn prepare(statement: NodeRef) -> bool {
         Utility::CreateExtension(create) => {
             let has_schema = items!(create.options, DefElem).any(|option| c_string!(option.defname) == Some(c"schema"));
             return before_create(create.if_not_exists, has_schema);
-        }
-        Utility::Drop(drop) => {
-            let is_dropped = |schema| {
-                nodes!(drop.objects).iter().filter_map(NodeRef::owned_string).any(|name| match drop.removeType {
-                    ObjectType::OBJECT_SCHEMA => catalog::lookup::schema(&name) == Some(schema),
-                    _ => name.as_c_str() == NAME,
-                })
-            };
-            // Left in a dropped schema, the types would take `orochi` and every columnar table with them.
-            if alias_schema().is_some_and(is_dropped) {
-                change_catalog("SELECT orochi_internal.move_vectors(orochi_internal.default_vector_schema())", &[]);
-            }
         }
         Utility::AlterObjectSchema(alter) if alias_schema().is_some() => {
             let target = catalog::lookup::required_schema(c_string!(alter.newschema).unwrap_or_default());
@@ -116,7 +101,7 @@ fn is_in_current_schema() -> bool {
 }
 
 /// The schema of the alias, if this database has it.
-fn alias_schema() -> Option<Oid> {
+pub(super) fn alias_schema() -> Option<Oid> {
     if !database::has_extension(NAME) {
         return None;
     }
@@ -126,16 +111,16 @@ fn alias_schema() -> Option<Oid> {
     )
 }
 
-fn has_function(signature: &str) -> bool {
+pub(super) fn has_function(signature: &str) -> bool {
     lookup("SELECT to_regprocedure($1) IS NOT NULL", &[signature.into()]) == Some(true)
 }
 
-fn lookup<T: pgrx::FromDatum + pgrx::IntoDatum>(query: &str, arguments: &[DatumWithOid]) -> Option<T> {
+pub(super) fn lookup<T: pgrx::FromDatum + pgrx::IntoDatum>(query: &str, arguments: &[DatumWithOid]) -> Option<T> {
     server::as_superuser(|| spi::one(query, arguments))
 }
 
 /// Changes this node only: in a cluster, each node does the same when it receives the user's statement.
-fn change_catalog(query: &str, arguments: &[DatumWithOid]) {
+pub(super) fn change_catalog(query: &str, arguments: &[DatumWithOid]) {
     server::as_superuser(|| {
         server::with_setting(c"orochi.enable_ddl_propagation", Some(c"off"), || spi::run_with(query, arguments))
     })

@@ -13,6 +13,7 @@ mod indexed;
 mod ivfflat;
 mod operators;
 mod orders;
+pub mod placement;
 pub mod recall;
 pub mod search;
 mod sparse_functions;

@@ -1,5 +1,5 @@
 -- The schema of the vector types and their functions, operators and operator classes: that of the alias extension if it exists,
--- otherwise public, or orochi if pgvector or the user has taken the names. alias.rs calls these functions.
+-- otherwise public, or orochi if pgvector or the user has taken the names. alias.rs and placement.rs call these functions.
 
 CREATE FUNCTION orochi_internal.extension_members(catalog regclass) RETURNS oid[] LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     SELECT ARRAY(SELECT objid FROM pg_depend WHERE classid = catalog AND deptype = 'e'
@@ -98,4 +98,6 @@ REVOKE EXECUTE ON FUNCTION orochi_internal.extension_members, orochi_internal.ac
     orochi_internal.default_vector_schema, orochi_internal.vector_dependents, orochi_internal.move_vectors, orochi_internal.make_room_for_pgvector FROM PUBLIC;
 
 SELECT orochi_internal.create_vector_access_methods();
-SELECT orochi_internal.move_vectors(orochi_internal.default_vector_schema());
+-- The label is from the dump of a database without public, whose columns have types such as orochi.vector.
+SELECT orochi_internal.move_vectors(orochi_internal.default_vector_schema())
+    WHERE NOT EXISTS (SELECT FROM pg_catalog.pg_seclabel WHERE provider = 'orochi_vectors');

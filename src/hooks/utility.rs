@@ -147,6 +147,18 @@ impl Call {
         // Propagated statements are edited in place, and one within a function has a cached tree.
         // SAFETY: the hook's frames own nothing.
         let statement = if self.read_only && is_here() { unsafe { statement.copy_unguarded() } } else { statement };
+        let moves_vectors = ann::placement::may_concern(statement.node()) && {
+            self.require_reserve();
+            ann::placement::before(statement.node())
+        };
+        self.run_stages(statement);
+        if moves_vectors {
+            self.require_reserve();
+            ann::placement::after();
+        }
+    }
+
+    fn run_stages(self, statement: UtilityPlan) {
         if self.intercept(statement) {
             return;
         }

@@ -39,7 +39,7 @@ struct Provider {
     installed: Once,
 }
 
-static PROVIDERS: [Provider; 8] = [
+static PROVIDERS: [Provider; 9] = [
     provider(check_label::<0>),
     provider(check_label::<1>),
     provider(check_label::<2>),
@@ -48,6 +48,7 @@ static PROVIDERS: [Provider; 8] = [
     provider(check_label::<5>),
     provider(check_label::<6>),
     provider(check_label::<7>),
+    provider(check_label::<8>),
 ];
 
 const fn provider(
