@@ -7,6 +7,7 @@ from pathlib import Path
 
 from .common import Failure, say
 from .configuration import configure, read_settings, with_includes
+from .deployment import ETC
 from .members import CLUSTER, REPLAY_LIMITS, refuse_during_restore, removal_marker
 from .ownership import check_stopped
 from .programs import Instance
@@ -15,6 +16,8 @@ from .replacement import WATCH_INTERVAL, check_start
 
 #: Tells the server that it may shut down for a repair, because prestart runs before it is restarted.
 SUPERVISED = "pgsql_tmp.prestart"
+#: Makes max_connections the default of max_prepared_transactions, so that the server can become a node without a restart.
+EXPECTED = "orochi_cluster.expected"
 #: Seconds between a supervisor's attempts to start a removed server.
 REMOVED_DELAY = 60
 
@@ -23,9 +26,10 @@ def raise_limits(instance: Instance, config_file: Path, of_primary: dict[str, in
     """Replay stores a parameter change in pg_control before it stops there, so this also works without the primary."""
     control, auto = instance.control_data(), instance.data / "postgresql.auto.conf"
     configured = {name.lower() for file in with_includes(config_file, auto) for _, name, _ in read_settings(file)}
+    # Orochi's default, which postgres -C does not know.
+    is_raised = (instance.data / EXPECTED).exists() or int(control["max_prepared_xacts setting"]) > 0
     for name, label in REPLAY_LIMITS.items():
-        # Orochi's default, which postgres -C does not know.
-        effective = "max_connections" if name == "max_prepared_transactions" and name not in configured else name
+        effective = "max_connections" if name == "max_prepared_transactions" and is_raised and name not in configured else name
         current, needed = int(instance.setting(config_file, effective)), max(int(control[f"{label} setting"]), of_primary.get(name, 0))
         if current < needed:
             say(f"raising {name} from {current} to {needed} in {auto}, to replay the primary's WAL")
@@ -60,7 +64,10 @@ def prestart(options: argparse.Namespace) -> None:
     remove_stale_lock_file(instance.data)
     rejoin = Rejoin(instance, options)
     rejoin.run(options.clone, options.own_tablespaces)
-    # Neither step may keep the server from starting, for example on a full disk.
+    # None of these steps may keep the server from starting, for example on a full disk.
+    if rejoin.config_file.parent == ETC:
+        with contextlib.suppress(OSError):
+            (instance.data / EXPECTED).touch(0o600)
     try:
         if (instance.data / "standby.signal").exists():
             raise_limits(instance, rejoin.config_file, rejoin.primary["limits"] if rejoin.primary else {})

@@ -5,7 +5,7 @@
 //!   status reporting.
 //! - [`resume`]: how restored, copied and upgraded servers rejoin.
 //! - [`upgrade`]: compatibility between releases. [`audit`]: the events of all members.
-//! - [`configuration`]: cluster-wide settings.
+//! - [`configuration`]: cluster-wide settings. [`prepared_limit`]: `max_prepared_transactions`.
 
 mod audit;
 pub(super) mod changes;
@@ -15,6 +15,7 @@ pub(super) mod directory;
 mod groups;
 mod health;
 pub(super) mod link;
+mod prepared_limit;
 pub(super) mod resume;
 mod sql;
 pub(super) mod upgrade;
@@ -29,6 +30,7 @@ use orochi_raft::{message, types};
 
 /// Registers the worker and the health check. Once, in `_PG_init`.
 pub fn register() {
+    prepared_limit::register();
     worker::register();
     configuration::register();
     crate::monitor::health::register(health::check);

@@ -17,14 +17,16 @@ const CHECK: &str = "distributed transactions";
 
 /// Adds a row for each transaction that is not resolved. Registered in `_PG_init`.
 pub fn check(rows: &mut Vec<HealthRow>) {
-    if !matches!(map::current(), Ok(Some(_))) {
-        return;
-    }
+    let Ok(Some(map)) = map::current() else { return };
     if spi::one("SELECT pg_catalog.current_setting('max_prepared_transactions') OPERATOR(pg_catalog.=) '0'", &[])
         == Some(true)
     {
-        let detail = "max_prepared_transactions is 0, so two-phase commits that involve the node fail.";
-        rows.push(HealthRow::new(CHECK, Status::Fail, detail).hint(raise_limit(server::max_connections())));
+        rows.push(if map.nodes.len() > 1 {
+            let detail = "max_prepared_transactions is 0, so two-phase commits that involve the node fail.";
+            HealthRow::new(CHECK, Status::Fail, detail).hint(raise_limit(server::max_connections()))
+        } else {
+            HealthRow::new(CHECK, Status::Ok, "A single node needs no two-phase commit.")
+        });
         return;
     }
     for (limit, detail) in query::<i32>(EXHAUSTED) {

@@ -88,12 +88,6 @@ pub fn expect_deferred_checks() {
 /// first.
 pub fn register() {
     callbacks::register(at_transaction_event);
-    // PRIVATE: [session] Raises the default of `max_prepared_transactions`.
-    // Check: `CheckRequiredParameterValues`.
-    if server::preloading() {
-        // `monitor::health::standby_limit` reports this.
-        server::set_default(c"max_prepared_transactions", server::max_connections());
-    }
     server::shmem::register(&serializable::AREA);
     server::shmem::register(&supervisor::AREA);
     crate::pg::transaction::sequence_wal::register();

@@ -1,6 +1,6 @@
 //! Tells the administrator that Orochi has raised `max_prepared_transactions`, which physical standbys must match.
 //!
-//! The default is raised outside clusters too, because `add_node()` works without a restart.
+//! `cluster::membership::prepared_limit` decides on which servers it does.
 
 use super::{HealthRow, Status};
 use crate::pg::pg_sys::panic::ErrorReport;

@@ -7,6 +7,7 @@ pub mod client_info;
 pub mod clients;
 pub mod condition;
 pub mod config_files;
+pub mod control_file;
 pub mod core_settings;
 pub mod database;
 pub mod descriptor_passing;

@@ -36,7 +36,7 @@ use std::time::{Duration, Instant};
 /// How long the cluster may take to take a node in or to let it go.
 const MEMBERSHIP_CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long another server may take to answer a question.
-const RPC_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const RPC_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a running node may take to learn of its removal.
 const DEPARTURE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -313,6 +313,8 @@ pub fn add(host: &str, port: i32) -> Result<NodeId, OrochiError> {
     }
     pass_on_read_only_bucket(&remote, &address)?;
     super::configuration::copy_to(&address)?;
+    // The copied settings may include this one.
+    super::prepared_limit::require(&remote, &address)?;
     let identity = match known {
         Some(identity) => identity,
         None => found(candidate.way.map_err(OrochiError::Internal)?, &user, version)?,

@@ -1,6 +1,7 @@
 //! This server's settings: which are managed cluster-wide, and what a restart would change.
 
 use super::secrets;
+use crate::cluster::membership::prepared_limit;
 use crate::cluster::transport::credentials;
 use crate::pg::error::OrochiError;
 use crate::pg::server::config_files::ConfigFiles;
@@ -43,8 +44,9 @@ pub fn at_next_start(files: &ConfigFiles, name: &str) -> String {
     match (Parameter::find(name), files.get(name)) {
         (Some(parameter), _) if parameter.is_from_command_line() => parameter.current(),
         (_, Some(value)) => value.into(),
-        // Orochi's default, from `transaction::register`.
-        _ if name == "max_prepared_transactions" => at_next_start(files, "max_connections"),
+        _ if name == prepared_limit::SETTING => {
+            prepared_limit::default_limit(number_at_next_start(files, "max_connections")).to_string()
+        }
         (parameter, None) => parameter.map(Parameter::boot_value).unwrap_or_default(),
     }
 }

@@ -4,10 +4,12 @@
 use crate::cluster::failover::fence::peers::{Peer, Peers, Role};
 use crate::cluster::membership::changes::not_written;
 use crate::cluster::membership::directory::Directory;
+use crate::cluster::membership::prepared_limit;
 use crate::cluster::metadata::map::{self, ClusterMap};
 use crate::pg::error::{OrRaise, OrochiError};
-use crate::pg::server::backend::system_identifier;
+use crate::pg::server::backend::{self, system_identifier};
 use crate::pg::server::{self, authentication, database, durable};
+use crate::pg::transaction::callbacks::{self, Event};
 use crate::pg::{catalog, spi};
 use crate::workers::EXTENSION;
 use crate::workers::jobs::{self, JobContext, JobError, JobReport, JobSpec};
@@ -130,6 +132,24 @@ pub fn note_departure() -> io::Result<()> {
 pub fn register() {
     let interval = || Duration::from_secs(1);
     jobs::register(JobSpec { name: "node identity", interval, stall_limit: Duration::from_secs(120), run });
+    if server::preloading() && server::binary_upgrade() && !Directory::default().is_member() {
+        callbacks::register(recognize_upgraded_node);
+    }
+}
+
+/// Lets a node have prepared transactions from its first start after pg_upgrade, which carries over only the table.
+/// pg_upgrade runs no workers, but connects to each database once more after it has transferred the files.
+#[pgrx::pg_guard]
+extern "C-unwind" fn recognize_upgraded_node(event: Event) {
+    thread_local! {
+        static IS_CHECKED: Cell<bool> = const { Cell::new(false) };
+    }
+    if event != Event::PreCommit || !backend::has_client_statement() || IS_CHECKED.replace(true) {
+        return;
+    }
+    if has_table() && server::with_snapshot(|| server::as_superuser(Record::from_table)).or_raise().is_some() {
+        prepared_limit::expect_cluster().or_raise();
+    }
 }
 
 fn run(_: &JobContext) -> Result<JobReport, JobError> {
