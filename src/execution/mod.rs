@@ -41,7 +41,7 @@ mod shared_state;
 mod slot_rows;
 mod subquery_scan;
 mod toast_columns;
-mod toast_cost;
+pub mod toast_cost;
 pub mod vector_aggregate;
 pub mod vector_join;
 pub mod vector_sort;

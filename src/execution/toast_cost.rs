@@ -1,19 +1,21 @@
-//! The cost of fetching out-of-line values when rows are collected into batches.
+//! The cost of fetching out-of-line values when rows are collected into batches, or a subquery is computed for all keys.
 //!
 //! PostgreSQL's nodes carry a TOAST pointer until the value is needed, and its width estimates count only the pointer.
 
 use super::batch_path::{output_of, produces_batches};
-use crate::pg::OpenRel;
-use crate::pg::catalog::column_widths;
 use crate::pg::catalog::types::TypeLayout;
+use crate::pg::catalog::{RelKind, column_widths};
 use crate::pg::memory::stack;
 use crate::pg::node::{NodeList, NodeRef, Planner, Ref, costs, field, items, nodes};
 use crate::pg::pg_sys::{Oid, Path};
+use crate::pg::{LockMode, OpenRel, partition};
 
 /// The width that statistics record for an out-of-line value.
 const POINTER_BYTES: i32 = 18;
 /// A column whose sampled values are all shorter is assumed to be stored inline.
 const LONG_VALUE_BYTES: usize = 256;
+/// A few partitions stand for all.
+const SAMPLED_PARTITIONS: usize = 4;
 
 /// What it costs to fetch all TOASTed values in the output of a path.
 pub fn toast_cost(root: Planner, path: Ref<Path>) -> f64 {
@@ -69,10 +71,9 @@ fn pages_per_row(root: Planner, expression: NodeRef) -> Option<f64> {
     let rel = root.rel_at(column.varno).filter(|_| TypeLayout::of(column.vartype).len == -1)?;
     let entry = root.entry(rel);
     if entry.inh {
-        // A few partitions stand for all.
-        let members =
-            items!(root.append_rel_list, AppendRelInfo).filter(|member| member.parent_relid == rel.relid).take(4);
+        let members = items!(root.append_rel_list, AppendRelInfo).filter(|member| member.parent_relid == rel.relid);
         return members
+            .take(SAMPLED_PARTITIONS)
             .filter_map(|member| pages_per_row(root, field!(member.translated_vars)?.member(index as i32 + 1)?))
             .reduce(f64::max);
     }
@@ -82,11 +83,30 @@ fn pages_per_row(root: Planner, expression: NodeRef) -> Option<f64> {
     if !entry.is_relation() {
         return None;
     }
-    let table = OpenRel::locked(entry.relid).filter(|table| !crate::columnar::am::is_columnar(table.rel()))?;
-    if !may_be_external(entry.relid, column.varattno) {
+    Some(toast_pages(&OpenRel::locked(entry.relid)?, column.varattno)? / rel.tuples.max(1.0))
+}
+
+/// What it costs to fetch all out-of-line values of a column of a locked table.
+pub fn column_toast_cost(table: Oid, column: i16, type_oid: Oid) -> f64 {
+    if column <= 0 || TypeLayout::of(type_oid).len != -1 {
+        return 0.0;
+    }
+    let tables = match RelKind::of(table) {
+        RelKind::PARTITIONED_TABLE => partition::leaves(table),
+        _ => vec![table],
+    };
+    let sample = &tables[..tables.len().min(SAMPLED_PARTITIONS)];
+    // The lock on a parent keeps its partitions from being dropped.
+    let pages = sample.iter().filter_map(|table| toast_pages(&OpenRel::part(*table, LockMode::AccessShare), column));
+    pages.sum::<f64>() * tables.len() as f64 / sample.len().max(1) as f64 * costs::random_page_cost()
+}
+
+/// The size of a heap's TOAST table, if it may have values of this column.
+fn toast_pages(table: &OpenRel, column: i16) -> Option<f64> {
+    if crate::columnar::am::is_columnar(table.rel()) || !may_be_external(table.rel().oid(), column) {
         return None;
     }
-    Some(f64::from(column_widths::toast_pages(table.rel())?) / rel.tuples.max(1.0))
+    column_widths::toast_pages(table.rel()).map(f64::from)
 }
 
 /// ANALYZE keeps no value above 1 kB. A column with such values has no samples, long ones, or only ones below its average width.

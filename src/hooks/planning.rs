@@ -34,8 +34,8 @@ use crate::pg::pg_sys::{CURSOR_OPT_FAST_PLAN, ParamListInfo, PlannedStmt, Query}
 use crate::pg::server::timestamps;
 use crate::pg::statement;
 use crate::planner::{
-    alternatives, cursor_needs, decorrelation, dependent_keys, eager_aggregation, native_plan, one_partition,
-    set_operations,
+    alternatives, cursor_needs, decorrelation, dependent_keys, eager_aggregation, early_stop, native_plan,
+    one_partition, set_operations,
 };
 use std::ffi::c_char;
 
@@ -327,7 +327,10 @@ impl Call {
                 let other = Self { query: grouped, ..self }.plan_chunk_scans();
                 // The cost of the ALL forms is far overestimated, so it decides only where the original may have been pushed down.
                 let is_better = map::is_absent() || decorrelation::is_cheaper(other, plan);
-                if is_better && cursor_needs::are_met(other, plan, self.options) {
+                if is_better
+                    && cursor_needs::are_met(other, plan, self.options)
+                    && early_stop::is_kept_by(other, plan, self.options)
+                {
                     plan = other;
                 }
             }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 pub type Cte = Ref<CommonTableExpr>;
 
 /// The query around each subquery.
+#[derive(Default)]
 pub struct Nesting(BTreeMap<*mut Query, Ref<Query>>);
 
 pub fn body(cte: Cte) -> Option<Ref<Query>> {
@@ -21,7 +22,7 @@ pub fn has_joins(query: Ref<Query>) -> bool {
 
 impl Nesting {
     pub fn of(statement: Ref<Query>) -> Self {
-        let mut nesting = Self(BTreeMap::new());
+        let mut nesting = Self::default();
         nesting.refresh(statement);
         nesting
     }

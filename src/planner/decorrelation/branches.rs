@@ -4,6 +4,7 @@ use super::keys::{Key, redirect};
 use super::level::Level;
 use super::site::Site;
 use super::trees::{DECORRELATED, add_output, add_source, column_name, columns, columns_of_level};
+use super::worst_case::Pairing;
 use crate::pg::node::construct::{alias, from, group_clause, select, table_ref};
 use crate::pg::node::{Nil, NodeList, NodeRef, Ref, child, field, nodes, set};
 use crate::pg::pg_sys::SetOperation::SETOP_UNION;
@@ -12,7 +13,7 @@ use crate::pg::pg_sys::{Query, SetOperationStmt};
 impl Level<'_> {
     /// Changes a copy of a set operation, and appends the keys to its outputs.
     pub fn add_keys_to_branches(&mut self, query: Ref<Query>, site: &Site) -> Option<Vec<Key>> {
-        if query.has_limit() || !self.can_precompute(query) {
+        if query.has_limit() || site.bounds.pairing == Pairing::Forbidden || !self.can_precompute(query) {
             return None;
         }
         let (domain, keys) = self.distinct_domain(query, site, &[], false)?;

@@ -3,6 +3,7 @@
 //! It repeats a part of the outer query. Any superset of the values will do, unless the subquery can fail.
 
 use super::level::Level;
+use super::read_ahead::Stop;
 use super::safety::{cannot_fail, is_repeatable};
 use super::site::{Site, Tests};
 use super::sublinks::is_planned_per_row;
@@ -183,12 +184,13 @@ impl Level<'_> {
         levels.iter().all(|level| cannot_fail(level.node()))
     }
 
-    /// Whether this level computes a CTE in any case. A recursive one may be endless, and only be read in part.
+    /// Whether this level computes all of a CTE in any case. A recursive one may be endless, and only be read in part.
     fn computes(&self, cte: Cte) -> bool {
         let mut sources = vec![self.query];
         while let Some(query) = sources.pop() {
             if query.entries().any(|entry| self.statement.nesting.cte(query, entry) == Some(cte)) {
-                return is_stored(cte) && (!cte.cterecursive || self.statement.is_consumed(self.query, None));
+                let is_read_in_full = !cte.cterecursive && self.statement.consumers(self.query).stop == Stop::Never;
+                return is_stored(cte) && (is_read_in_full || self.statement.is_consumed(self.query, None));
             }
             sources.extend(query.entries().filter_map(|entry| field!(entry.subquery)));
         }

@@ -12,6 +12,7 @@ use super::trees::{
     add_conditions, add_key, add_source, all_conditions, columns, columns_of_level, conditions, hoist_conditions,
     is_total, outer_columns,
 };
+use super::worst_case::Pairing;
 use crate::pg::OidExt;
 use crate::pg::catalog::collation::equal_by_bytes;
 use crate::pg::catalog::equality::is_default_equality;
@@ -196,6 +197,13 @@ impl Level<'_> {
     /// Joins a subquery with its domain, and redirects its outer references at all depths to that.
     pub fn join_domain(&mut self, query: Ref<Query>, site: &Site, is_exact: bool) -> Option<Vec<Key>> {
         let tree = field!(query.jointree)?;
+        let has_equality = conditions(tree.node()).into_iter().any(|it| Key::from_condition(it).is_some());
+        let is_exact = match site.bounds.pairing {
+            Pairing::Forbidden => return None,
+            Pairing::Equality if !has_equality => return None,
+            Pairing::EqualityOrExactDomain if !has_equality => true,
+            _ => is_exact,
+        };
         // If a strict condition has a column, then NULL selects no rows.
         let strict_conditions = conditions(tree.node()).into_iter().filter(|condition| is_strict(*condition));
         let strict: Vec<_> = strict_conditions.flat_map(|it| columns_of_level(it, 1)).map(as_outer).collect();

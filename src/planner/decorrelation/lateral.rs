@@ -7,6 +7,7 @@ use super::trees::{
     add_conditions, add_key, add_output, all_conditions, column_name, columns_of_level, conditions, is_preserved,
     is_total, outer_columns, own_columns, provides, separate_equal_outputs,
 };
+use super::worst_case::Usage;
 use crate::pg::compat;
 use crate::pg::memory::stack;
 use crate::pg::node::construct::{all_of, from, select};
@@ -55,7 +56,12 @@ fn rewrite_join(level: &mut Level<'_>, item: NodeRef) -> bool {
     };
     let is_changed = rewrite_join(level, left) | rewrite_join(level, right);
     let Some(lateral) = Lateral::find(level, right, &[left]) else { return is_changed };
-    let is_inner = join.kind() == JoinKind::Inner || child!(join.quals).and_then(NodeRef::constant_value) == Some(true);
+    let is_inner = match join.kind() {
+        JoinKind::Inner => true,
+        JoinKind::Left => child!(join.quals).and_then(NodeRef::constant_value) == Some(true),
+        // The subquery's rows remain without a left row, and so without a key.
+        _ => return is_changed,
+    };
     if is_inner
         && let Some(entry) = level.query.entry(join.rtindex)
         && let Some(left) = lateral.join_totals(level, vec![left])
@@ -97,18 +103,20 @@ fn restore_order(query: Ref<Query>, keyed: &Keyed, model: Ref<Var>) -> Option<()
 }
 
 impl Lateral {
-    /// The item, if it refers only to `left`.
+    /// The item, if it is in the scope and refers to `left`, but to no other item.
     fn find(level: &Level<'_>, item: NodeRef, left: &[NodeRef]) -> Option<Self> {
         let index = item.as_table_ref()?.rtindex;
         let entry = level.query.entry(index).filter(|entry| entry.lateral)?;
         let query = field!(entry.subquery)?;
-        outer_columns(query)
-            .iter()
-            .all(|column| left.iter().any(|item| provides(*item, column.varno)))
-            .then_some(Self { index, entry, query })
+        let references = outer_columns(query);
+        let is_of_left = references.iter().all(|column| left.iter().any(|item| provides(*item, column.varno)));
+        let is_candidate = !references.is_empty() && is_of_left && level.is_in_scope_by_plan(query) != Some(false);
+        is_candidate.then_some(Self { index, entry, query })
     }
 
-    fn site(self, level: &Level<'_>, left: &[NodeRef]) -> Site {
+    /// `None` if a join could raise other errors, or has no bounded cost.
+    fn site(self, level: &Level<'_>, left: &[NodeRef]) -> Option<Site> {
+        let bounds = level.bounds(&level.demand()?, self.query, Usage::default())?;
         let (query, tree) = (level.query, level.tree.node());
         let is_left = |index: i32| left.iter().any(|item| provides(*item, index));
         // A column of a join may stand for one of the subquery.
@@ -138,13 +146,14 @@ impl Lateral {
         if !query.is_grouped() {
             tests = tests.max(level.tests_of_outputs(&is_result));
         }
-        Site { items: left.to_vec(), filters, branch: Vec::new(), tests, is_exhaustive, may_stop_early: false }
+        let items = left.to_vec();
+        Some(Site { items, filters, branch: Vec::new(), tests, is_exhaustive, may_stop_early: false, bounds })
     }
 
     /// Joins the aggregates to `left`. The subquery only computes its outputs from them, and the planner pulls it up.
     fn join_totals(self, level: &mut Level<'_>, left: Vec<NodeRef>) -> Option<NodeRef> {
         let query = Some(self.query).filter(|it| is_total(*it) && it.havingQual.is_null() && level.can_join(*it))?;
-        let site = self.site(level, &left);
+        let site = self.site(level, &left)?;
         let (join, outputs) = level.join_totals(left, query, &site)?;
         let (entry, projection) = (self.entry, select(from([], [])));
         for output in outputs {
@@ -179,7 +188,7 @@ impl Lateral {
             return None;
         }
         // A condition on its columns is tested for the rows of all keys.
-        let site = Some(self.site(level, left)).filter(|site| site.tests != Tests::Fallible)?;
+        let site = self.site(level, left).filter(|site| site.tests != Tests::Fallible)?;
         let (keyed, names) = (level.keyed(query.copy(), &site, query.is_grouped())?, field!(entry.eref)?);
         if let Some(model) = sorted_by {
             restore_order(level.query, &keyed, model)?;

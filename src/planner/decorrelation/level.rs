@@ -1,13 +1,15 @@
 //! Applies a rewrite to each level of a statement's private copy, from the outside in.
 
-use super::sublinks::depends_on_row;
-use super::{Form, Scope};
+use super::sublinks::{becomes_join, depends_on_row};
+use super::trees::conditions;
+use super::{Baseline, Form, Scope};
 use crate::pg::compat;
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeRef, Ref, field, items};
+use crate::pg::node::{NodeRef, Ref, child, field, items};
 use crate::pg::pg_sys::{FromExpr, Query};
 use crate::planner::nesting::Nesting;
 use crate::planner::row_order::RowOrder;
+use std::rc::Rc;
 
 /// Each domain copies a part of the query around it, so deep nesting could grow a statement exponentially.
 const MAX_ADDED_LEVELS: usize = 100;
@@ -19,7 +21,9 @@ pub struct Statement {
     pub order: RowOrder,
     pub scope: Scope,
     pub form: Form,
-    pub is_cursor: bool,
+    pub baseline: Rc<Baseline>,
+    /// Whether the reader must get the same rows first, because later ones may raise errors.
+    keeps_first_rows: bool,
     /// The subqueries that have been joined.
     pub joined: Vec<Ref<Query>>,
     /// Those of them that compute only what PostgreSQL would have computed.
@@ -37,41 +41,71 @@ pub struct Level<'a> {
     pub is_joined: bool,
 }
 
-/// A copy of a statement with the subqueries of a scope joined; `None` if it would equal the original or another form.
-pub fn rewritten(original: Ref<Query>, scope: Scope, form: Form, is_cursor: bool) -> Option<Ref<Query>> {
-    if !original.levels().into_iter().any(|query| may_have_candidates(query, scope)) {
-        return None;
-    }
+/// A copy of a statement with joined subqueries.
+pub(in crate::planner) struct Rewritten {
+    pub query: Ref<Query>,
+    /// What they may cost beyond the planner's estimate, which ignores TOAST.
+    pub toast_cost: f64,
+}
+
+/// Joins the subqueries of a scope; `None` if the result would equal the original or another form.
+pub(in crate::planner) fn rewritten(
+    original: Ref<Query>,
+    scope: Scope,
+    form: Form,
+    baseline: &Rc<Baseline>,
+) -> Option<Rewritten> {
     let root = original.copy();
     let mut statement = Statement {
         root,
-        nesting: Nesting::of(root),
-        order: RowOrder::of(root),
+        nesting: Nesting::default(),
+        order: RowOrder::default(),
         scope,
         form,
-        is_cursor,
+        baseline: Rc::clone(baseline),
+        keeps_first_rows: baseline.errors_depend_on_order(root),
         joined: Vec::new(),
         exact: Vec::new(),
         is_restricted: false,
     };
-    let is_changed = statement.visit(root.node(), false);
-    (is_changed && (form != Form::Restricted || statement.is_restricted)).then_some(root)
+    statement.refresh();
+    if !statement.visit(root.node(), false) || (form == Form::Restricted && !statement.is_restricted) {
+        return None;
+    }
+    let toast_cost = statement.toast_cost();
+    if scope != Scope::SetReturning {
+        statement.postpone_outputs();
+    }
+    Some(Rewritten { query: root, toast_cost })
 }
 
-/// A quick test, which saves most statements their copy.
-fn may_have_candidates(query: Ref<Query>, scope: Scope) -> bool {
-    match scope {
-        Scope::Lateral => query.entries().any(|entry| entry.lateral && entry.is_subquery()),
-        Scope::SetReturning => query.hasTargetSRFs,
-        _ => query.hasSubLinks && query.node().contains(&mut |node| node.as_sublink().is_some_and(depends_on_row)),
+/// At most how many joins a scope adds to one level of a statement.
+pub(in crate::planner) fn subquery_count(query: Ref<Query>, scope: Scope) -> usize {
+    if scope.is_lateral() {
+        return query.entries().filter(|entry| entry.lateral && entry.is_subquery()).count();
     }
+    if scope == Scope::SetReturning {
+        return usize::from(query.hasTargetSRFs);
+    }
+    if !query.hasSubLinks {
+        return 0;
+    }
+    let mut count = 0_usize;
+    query.node().for_each_child(|clause| {
+        clause.contains_in_level(&mut |node| {
+            count += usize::from(node.as_sublink().is_some_and(depends_on_row));
+            false
+        });
+    });
+    let filters = child!(query.jointree).map_or_else(Vec::new, conditions);
+    count.saturating_sub(filters.into_iter().filter(|filter| becomes_join(*filter)).count())
 }
 
 impl Statement {
     /// Analyzes the statement again after a change.
     pub fn refresh(&mut self) {
         self.nesting = Nesting::of(self.root);
-        self.order = RowOrder::of(self.root);
+        self.order = if self.keeps_first_rows { RowOrder::of_partial_read(self.root) } else { RowOrder::of(self.root) };
     }
 
     /// Returns whether anything has changed.
@@ -97,8 +131,8 @@ impl Statement {
         if scope == Scope::SetReturning {
             return level.apply(super::set_returning::rewrite);
         }
-        let has_joined_laterals = (is_joined || scope == Scope::Lateral) && level.apply(super::lateral::rewrite);
-        if !query.hasSubLinks || (!is_joined && scope == Scope::Lateral) {
+        let has_joined_laterals = (is_joined || scope.is_lateral()) && level.apply(super::lateral::rewrite);
+        if !query.hasSubLinks || (!is_joined && scope.is_lateral()) {
             return has_joined_laterals;
         }
         let has_joined_rows = level.apply(super::sublinks::rewrite) || level.apply(super::numbering::rewrite);
@@ -128,6 +162,15 @@ impl Level<'_> {
         self.tree = tree;
         self.statement.refresh();
         false
+    }
+
+    /// Whether a subquery belongs to the scope, if that depends only on its plan. The worst case of a lookup is checked apart.
+    pub fn is_in_scope_by_plan(&self, subquery: Ref<Query>) -> Option<bool> {
+        let wants_lookups = self.statement.scope.has_lookups();
+        if self.statement.is_lookup(subquery) {
+            return Some(wants_lookups);
+        }
+        (wants_lookups && !self.is_joined).then_some(false)
     }
 
     /// Whether a subquery of the statement can become a join without changing an observed order on either side.

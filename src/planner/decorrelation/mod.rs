@@ -7,7 +7,8 @@
 //!
 //! [`sublinks`], [`grouping`] and [`lateral`] find subqueries and describe their [`site`]. [`rows`] and [`quantified`] reduce each kind to
 //! aggregates or EXISTS. [`keys`] removes the correlation with the help of a [`domain`], and [`keyed`] and [`totals`] build the join.
-//! [`safety`], [`exact`] and [`guards`] prevent errors that PostgreSQL would not raise.
+//! [`safety`], [`exact`], [`guards`] and [`read_ahead`] prevent errors that PostgreSQL would not raise, and [`worst_case`] plans that
+//! can be far slower.
 
 mod branches;
 mod domain;
@@ -21,6 +22,7 @@ mod lateral;
 mod level;
 mod numbering;
 mod quantified;
+mod read_ahead;
 mod rows;
 mod safety;
 mod set_returning;
@@ -28,10 +30,13 @@ mod site;
 mod sublinks;
 mod totals;
 mod trees;
+mod worst_case;
 
 pub use estimate::{correct_groups, is_grouped, plan_as};
-pub use level::rewritten;
+pub(super) use level::{rewritten, subquery_count};
 
+use super::early_stop::Reader;
+use super::lookups::Lookups;
 use crate::columnar::am;
 use crate::execution::heap_planning::is_scanned_in_batches;
 use crate::pg::catalog::{label, unsharded};
@@ -58,6 +63,16 @@ pub unsafe fn may_have(query: *mut Query) -> bool {
             || query.entries().any(|entry| entry.is_subquery()))
 }
 
+/// How a statement runs as it was written.
+pub(super) struct Baseline {
+    pub reader: Reader,
+    /// Whether its plan runs all subqueries before it returns a row.
+    pub finishes_first: bool,
+    /// Whether the values of its parameters are unknown.
+    pub is_generic: bool,
+    pub lookups: Lookups,
+}
+
 /// What replaces a subquery.
 #[repr(C)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,12 +88,16 @@ pub enum Form {
 /// The subqueries that are rewritten together. The benefit of one scope is independent of the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
-    /// LATERAL subqueries in FROM.
+    /// LATERAL subqueries in FROM that scan their tables.
     Lateral,
+    /// Those that follow an index.
+    LateralLookups,
     /// Correlated subquery expressions over tables without cheap lookups.
     Scans,
     /// Only the scalar aggregates among those.
     Aggregates,
+    /// Subquery expressions that follow an index.
+    Lookups,
     /// All other subquery expressions.
     Others,
     /// Set-returning functions in target lists.
@@ -88,10 +107,18 @@ pub enum Scope {
 impl Scope {
     pub fn forms(self) -> &'static [Form] {
         match self {
-            Self::Scans | Self::Aggregates => &[Form::Lateral, Form::Grouped, Form::Restricted],
-            Self::Lateral | Self::Others => &[Form::Grouped, Form::Restricted],
+            Self::Scans | Self::Aggregates | Self::Lookups => &[Form::Lateral, Form::Grouped, Form::Restricted],
+            Self::Lateral | Self::LateralLookups | Self::Others => &[Form::Grouped, Form::Restricted],
             Self::SetReturning => &[Form::Grouped],
         }
+    }
+
+    pub fn has_lookups(self) -> bool {
+        matches!(self, Self::Lookups | Self::LateralLookups)
+    }
+
+    fn is_lateral(self) -> bool {
+        matches!(self, Self::Lateral | Self::LateralLookups)
     }
 }
 

@@ -9,6 +9,7 @@ use crate::pg::catalog::BuiltinType;
 use crate::pg::node::construct::{alias, from, subquery_entry, table_ref};
 use crate::pg::node::{EntryKind, NodeList, Ref, bigint, build, child, children, items, nodes, set};
 use crate::pg::pg_sys::Query;
+use crate::planner::early_stop::Reader;
 use crate::planner::row_order::mark_unordered;
 
 pub fn rewrite(level: &mut Level<'_>) -> bool {
@@ -21,15 +22,16 @@ pub fn rewrite(level: &mut Level<'_>) -> bool {
     // A sort reads all rows before it returns one, and a volatile filter would see them in another order.
     if !is_plain
         || !level.statement.order.keeps_input(query)
-        || !level.statement.is_consumed(query, None)
+        || !level.statement.is_consumed_if(query, None, level.statement.baseline.reader != Reader::Cursor)
         || query.node().is_volatile()
     {
         return false;
     }
     let Some(numbered) = numbered_source(query, index) else { return false };
-    // Filters are no longer pushed into the source.
+    // Filters are no longer pushed into the source, and the reader can no longer stop it.
+    let reads_more = child!(tree.quals).is_some() || !level.statement.is_consumed(query, None);
     let is_function = query.entry(index).is_some_and(|entry| entry.kind() == EntryKind::Function);
-    if child!(tree.quals).is_some() && !is_function && !level.can_precompute(numbered) {
+    if reads_more && !is_function && !level.can_precompute(numbered) {
         return false;
     }
     let original = query.shallow_copy();

@@ -4,12 +4,14 @@ use super::level::{Level, Statement};
 use super::safety::{cannot_fail, cannot_fail_except};
 use super::sublinks::is_planned_per_row;
 use super::trees::{all_conditions, is_total, limits};
+use super::worst_case::Bounds;
 use crate::pg::catalog::BuiltinType::Bool;
 use crate::pg::memory::stack;
 use crate::pg::node::construct::is_null;
 use crate::pg::node::{NodeRef, Ref, View, child, children, field, items, make};
 use crate::pg::pg_sys::BoolTestType::{IS_NOT_TRUE, IS_TRUE};
 use crate::pg::pg_sys::Query;
+use crate::planner::early_stop::Reader;
 use crate::planner::nesting::body;
 
 /// Recognizes a subquery, or a column that has its value.
@@ -52,6 +54,7 @@ pub struct Site {
     pub is_exhaustive: bool,
     /// Whether it stands for a search, which can end before its last row even if it now aggregates.
     pub may_stop_early: bool,
+    pub bounds: Bounds,
 }
 
 fn is_not_true(condition: NodeRef) -> NodeRef {
@@ -142,6 +145,11 @@ fn reads_all_first(query: Ref<Query>) -> bool {
 impl Statement {
     /// Whether every row of a query's FROM and WHERE is read, and with a target, passed to that part of its outputs.
     pub fn is_consumed(&self, query: Ref<Query>, target: Option<Target>) -> bool {
+        self.is_consumed_if(query, target, self.baseline.reader == Reader::Complete)
+    }
+
+    /// The same, given whether the statement's reader fetches all rows.
+    pub fn is_consumed_if(&self, query: Ref<Query>, target: Option<Target>, fetches_all: bool) -> bool {
         stack::check_depth();
         let mut outputs = items!(query.targetList, TargetEntry);
         let output = target.and_then(|target| outputs.find(|output| is_unconditional(output.node(), target)));
@@ -150,24 +158,27 @@ impl Statement {
         // Other outputs may be computed after the sort, for only the rows that are fetched.
         let is_before_sort = reads_all_first(query) && output.is_none_or(|it| query.hasAggs || it.ressortgroupref != 0);
         let stops_early = query.has_limit() && !(is_before_sort && limits(query).is_some_and(|(_, count)| count > 0));
-        if output.is_some() != target.is_some() || is_filtered || stops_early {
+        let is_finished = query == self.root && self.baseline.finishes_first;
+        if output.is_some() != target.is_some() || is_filtered || (stops_early && !is_finished) {
             return false;
         }
-        if self.exact.contains(&query) {
+        if is_finished || self.exact.contains(&query) {
             return true;
         }
         if query == self.root {
-            return !self.is_cursor || is_before_sort;
+            return fetches_all || is_before_sort;
         }
         let mut readers = self.root.levels().into_iter().filter(|reader| *reader != query);
         let Some((reader, index)) = readers.find_map(|reader| Some((reader, self.sole_source(reader, query)?))) else {
             return false;
         };
-        let Some(output) = output.filter(|output| !output.resjunk) else { return self.is_consumed(reader, None) };
+        let Some(output) = output.filter(|output| !output.resjunk) else {
+            return self.is_consumed_if(reader, None, fetches_all);
+        };
         let is_column = |node: NodeRef| {
             node.as_var().is_some_and(|it| it.varlevelsup == 0 && it.varno == index && it.varattno == output.resno)
         };
-        self.is_consumed(reader, Some(&is_column))
+        self.is_consumed_if(reader, Some(&is_column), fetches_all)
     }
 
     /// The index of a subquery or CTE that is all of a query's FROM and WHERE.

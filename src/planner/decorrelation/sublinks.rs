@@ -9,11 +9,13 @@ use super::totals::shield;
 use super::trees::{
     DECORRELATED, add_output, columns_of_level, conditions, hoist_conditions, is_total, limits, outer_columns,
 };
+use super::worst_case::{Demand, Usage};
 use super::{Form, Scope, may_prefer_scans, quantified};
 use crate::pg::node::construct;
 use crate::pg::node::{Nil, NodeRef, Ref, SubLinkKind, View, case_when, child, children, copy_with, field, items, set};
 use crate::pg::pg_sys::BoolTestType::IS_TRUE;
-use crate::pg::pg_sys::{Query, SubLink, TargetEntry};
+use crate::pg::pg_sys::{FromExpr, Query, SubLink, TargetEntry};
+use crate::planner::early_stop::skippable;
 
 /// Where a subquery expression stands.
 #[derive(Clone, Copy)]
@@ -123,6 +125,16 @@ fn occurrences(level: &Level<'_>) -> Vec<Occurrence> {
     found
 }
 
+/// The subqueries behind CASE, COALESCE, AND, OR or FILTER.
+fn skippable_links(level: &Level<'_>) -> Vec<NodeRef> {
+    let query = level.query;
+    let mut expressions = conditions(level.tree.node());
+    expressions.extend(child!(query.targetList));
+    expressions.extend(child!(query.havingQual));
+    expressions.extend(level.group_keys());
+    expressions.into_iter().flat_map(|it| skippable(it, |node| node.as_sublink().is_some())).collect()
+}
+
 pub fn rewrite(level: &mut Level<'_>) -> bool {
     let (query, tree) = (level.query, level.tree);
     hoist_conditions(tree, &is_planned_per_row);
@@ -130,11 +142,16 @@ pub fn rewrite(level: &mut Level<'_>) -> bool {
         return false;
     }
     order_subplans(level);
+    let Some(demand) = level.demand() else { return false };
+    let skippable = skippable_links(level);
     // Domains repeat the level as it was before any join.
     let input = tree.copy();
     let mut is_changed = false;
-    let with_site = |it: Occurrence| (it, level.site_of(it, children!(input.fromlist), conditions(input.node())));
-    let pending: Vec<_> = occurrences(level).into_iter().map(with_site).collect();
+    let with_site = |it: Occurrence| {
+        let is_skippable = skippable.iter().any(|link| link.is(it.link.node()));
+        Some((it, level.site_of(it, input, &demand, is_skippable)?))
+    };
+    let pending: Vec<_> = occurrences(level).into_iter().filter_map(with_site).collect();
     for (occurrence, site) in pending {
         let (entries, ctes) = (children!(query.rtable), children!(query.cteList));
         let items = children!(tree.fromlist);
@@ -163,16 +180,33 @@ impl Level<'_> {
         let is_expensive = !outer_columns(query).is_empty()
             && entries.any(|entry| entry.is_cte() || entry.relation().is_some_and(may_prefer_scans));
         let is_aggregate = link.kind() == SubLinkKind::Scalar && is_total(query);
+        let by_plan = self.is_in_scope_by_plan(query);
         match self.statement.scope {
+            _ if by_plan == Some(false) => false,
             _ if self.statement.form == Form::Lateral => is_expensive && is_aggregate,
-            _ if self.is_joined => true,
+            _ if self.is_joined || by_plan == Some(true) => true,
             Scope::Aggregates => is_expensive && is_aggregate,
             Scope::Scans => is_expensive,
             _ => !is_expensive,
         }
     }
 
-    fn site_of(&self, occurrence: Occurrence, items: Vec<NodeRef>, mut filters: Vec<NodeRef>) -> Site {
+    /// `input` is a copy of FROM and WHERE. `None` if no join has a bounded cost.
+    fn site_of(
+        &self,
+        occurrence: Occurrence,
+        input: Ref<FromExpr>,
+        demand: &Demand,
+        is_skippable: bool,
+    ) -> Option<Site> {
+        let condition = match occurrence.clause {
+            Clause::Where(at) => Some(conditions(self.tree.node())[at]),
+            _ => None,
+        };
+        let is_search = matches!(occurrence.link.kind(), SubLinkKind::Exists | SubLinkKind::Any | SubLinkKind::All);
+        let bounds = self.bounds(demand, occurrence.link.query()?, Usage { condition, is_skippable, is_search })?;
+        let items = children!(input.fromlist);
+        let mut filters = conditions(input.node());
         let is_link = |node: NodeRef| node.is(occurrence.link.node());
         let (query, statement) = (self.query, &*self.statement);
         // The output or aggregate that has the subquery.
@@ -206,7 +240,7 @@ impl Level<'_> {
         let branch = root.and_then(|root| branch_to(root, &is_link)).filter(|branch| branch.iter().all(is_filter));
         let is_exhaustive = branch.is_some();
         let branch = branch.unwrap_or_default().into_iter().map(NodeRef::copy).collect();
-        Site { items, filters, branch, tests, is_exhaustive, may_stop_early: false }
+        Some(Site { items, filters, branch, tests, is_exhaustive, may_stop_early: false, bounds })
     }
 
     /// Extends FROM, and returns the expression that replaces the subquery.

@@ -1,7 +1,7 @@
 //! Joins a subquery that aggregates all of its input into one row.
 //!
 //! A key without rows has no group, so the outputs are computed above a left join, where a missing count is 0. There they are
-//! also evaluated only when PostgreSQL would run the subquery.
+//! also evaluated only for the keys of outer rows.
 
 use super::Form;
 use super::estimate::GROUPED;
@@ -41,7 +41,7 @@ impl Level<'_> {
         }
         let tests = site.tests.after(!cannot_fail_except(outputs, &|node| node.as_aggref().is_some()));
         let (join, columns) = if self.statement.form == Form::Lateral {
-            self.join_lateral(left, query)?
+            self.join_lateral(left, query, site)?
         } else {
             self.keyed(query, &Site { tests, ..site.clone() }, true)?.join(self.query, left, GROUPED)
         };
@@ -58,8 +58,13 @@ impl Level<'_> {
         Some((join, subquery.outputs().map(|output| move_up(output.value(), &calls, &values)).collect()))
     }
 
-    fn join_lateral(&mut self, mut items: Vec<NodeRef>, query: Ref<Query>) -> Option<(NodeRef, Vec<NodeRef>)> {
-        if !self.can_precompute(query) {
+    fn join_lateral(
+        &mut self,
+        mut items: Vec<NodeRef>,
+        query: Ref<Query>,
+        site: &Site,
+    ) -> Option<(NodeRef, Vec<NodeRef>)> {
+        if !site.bounds.has_certain_calls || !self.can_precompute(query) {
             return None;
         }
         let index = add_source(self.query, query, c"lateral");

@@ -41,6 +41,13 @@ impl RowOrder {
         order
     }
 
+    /// For a statement whose reader may fetch only the first rows, if it matters which those are.
+    pub fn of_partial_read(statement: Ref<Query>) -> Self {
+        let mut order = Self::default();
+        order.visit(statement, &[], Demand::Values);
+        order
+    }
+
     /// The range table entries whose rows must pass through a query in their order. A new join would not keep it.
     pub fn observed_entries(&self, query: Ref<Query>) -> &[i32] {
         self.levels.get(&query.raw()).map_or(&[], |facts| &facts.observed_entries)

@@ -1,8 +1,9 @@
 //! Navigation in finished plans.
 
-use super::{NodeList, PlanView, Ref, field, make, nodes, relids, set};
+use super::{NodeList, NodeRef, PlanView, Ref, field, make, nodes, relids, set};
 use crate::compat;
 use crate::pg_sys::{self, CustomScan, CustomScanMethods, Plan, PlannedStmt, RangeTblEntry};
+use std::ffi::CStr;
 
 impl Ref<PlannedStmt> {
     #[inline]
@@ -39,6 +40,25 @@ impl Ref<Plan> {
             _ => (NodeList::EMPTY, None),
         };
         members.items().chain([subquery, field!(self.lefttree), field!(self.righttree)].into_iter().flatten())
+    }
+
+    /// Its outputs, and the conjuncts of its filters and of its join and index conditions.
+    pub fn expressions(self) -> Vec<NodeRef> {
+        let join_filter = self.node().cast::<pg_sys::Join>().map_or(NodeList::EMPTY, |join| nodes!(join.joinqual));
+        let others = match self.view() {
+            PlanView::HashJoin(join) => nodes!(join.hashclauses),
+            PlanView::MergeJoin(join) => nodes!(join.mergeclauses),
+            PlanView::IndexScan(scan) => nodes!(scan.indexqual),
+            PlanView::IndexOnlyScan(scan) => nodes!(scan.indexqual),
+            PlanView::BitmapHeapScan(scan) => nodes!(scan.bitmapqualorig),
+            PlanView::CustomScan(scan) => nodes!(scan.custom_exprs),
+            PlanView::Result(result) => {
+                field!(result.resconstantqual).map_or(NodeList::EMPTY, |it| it.node().as_list())
+            }
+            _ => NodeList::EMPTY,
+        };
+        let conditions = [nodes!(self.qual), join_filter, others].into_iter().flat_map(NodeList::iter);
+        nodes!(self.targetlist).values().chain(conditions.flat_map(NodeRef::conjuncts)).collect()
     }
 
     /// The input columns, from 0, by which an Agg, Sort, Merge Append or Gather Merge groups or orders. Empty for other nodes.
@@ -93,6 +113,12 @@ impl Ref<CustomScan> {
     pub fn as_plan(self) -> Ref<Plan> {
         // SAFETY: a CustomScan starts with a Plan.
         unsafe { Ref::of(self.raw().cast()) }
+    }
+
+    /// The name of its type, as EXPLAIN shows it.
+    pub fn name(self) -> &'static CStr {
+        // SAFETY: the methods of a custom scan are static, and have a terminated name.
+        unsafe { CStr::from_ptr((*self.methods).CustomName) }
     }
 
     pub fn child(self, index: usize) -> Option<Ref<Plan>> {

@@ -115,6 +115,14 @@ pub fn without_log_context(body: impl FnOnce()) {
     });
 }
 
+// PRIVATE: [planner] Takes an empty error context stack for the top level of a simple Query message.
+// Check: `exec_simple_query` adds no callback; `exec_bind_message`, SPI and SQL functions each add one.
+/// Whether the caller works directly for a simple Query message, which fetches all rows of its statements.
+pub fn is_in_simple_query() -> bool {
+    // SAFETY: copies a pointer that only this process's main thread changes.
+    is_client_backend() && unsafe { pg_sys::error_context_stack }.is_null()
+}
+
 /// Properties of the portal that is starting or running.
 #[derive(Clone, Copy)]
 pub struct ActivePortal {

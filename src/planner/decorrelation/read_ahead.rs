@@ -1,0 +1,186 @@
+//! Keeps a rewrite from raising errors for rows that PostgreSQL would not reach.
+//!
+//! A join may sort, hash or filter all rows, where PostgreSQL's plan stops after a few. If a level can be stopped, nothing in it may
+//! fail, except the outputs of the statement: those are computed last, for the rows that are fetched.
+
+use super::Baseline;
+use super::level::Statement;
+use super::safety::cannot_fail;
+use super::sublinks::becomes_join;
+use super::trees::{add_output, add_source, all_conditions, conditions, is_total, move_down};
+use crate::pg::compat;
+use crate::pg::node::construct::{from, table_ref};
+use crate::pg::node::{Nil, NodeList, NodeRef, Ref, SubLinkKind, child, copy_with, field, items, set};
+use crate::pg::pg_sys::{Query, SubLink, TargetEntry};
+use crate::planner::early_stop::Reader;
+use crate::planner::nesting::body;
+
+/// What can end a query before its last input row.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Stop {
+    Never,
+    /// The statement's reader, which usually fetches all rows.
+    Reader,
+    /// A LIMIT, a cursor, or a search such as EXISTS.
+    Limit,
+}
+
+/// The way of a query's rows to the node that reads them all, or that stops.
+pub struct Consumers {
+    pub stop: Stop,
+    /// The query, and the levels that get its rows.
+    pub levels: Vec<Ref<Query>>,
+}
+
+impl Baseline {
+    pub(super) fn stop_of_root(&self, root: Ref<Query>) -> Stop {
+        match self.reader {
+            _ if self.finishes_first => Stop::Never,
+            _ if !root.limitCount.is_null() => Stop::Limit,
+            Reader::Cursor => Stop::Limit,
+            Reader::Unknown => Stop::Reader,
+            Reader::Complete => Stop::Never,
+        }
+    }
+
+    /// Whether the rows that come first decide if a subquery fails.
+    pub(super) fn errors_depend_on_order(&self, root: Ref<Query>) -> bool {
+        self.stop_of_root(root) != Stop::Never
+            && root.outputs().any(|output| output.value().has_sublinks() && !cannot_fail(output.value()))
+    }
+}
+
+/// Whether an output of a statement can be computed after its ORDER BY and LIMIT. PostgreSQL computes the rows that OFFSET skips.
+fn can_postpone(root: Ref<Query>, output: Ref<TargetEntry>) -> bool {
+    let is_plain = !(root.is_grouped() || root.hasWindowFuncs || root.hasTargetSRFs || root.hasModifyingCTE)
+        && root.distinctClause.is_null()
+        && root.setOperations.is_null()
+        && root.limitOffset.is_null()
+        && root.rowMarks.is_null();
+    root.is_select() && is_plain && !output.resjunk && output.ressortgroupref == 0
+}
+
+/// The subquery expression of `parent` that has this query.
+fn link_to(parent: Ref<Query>, query: Ref<Query>) -> Option<Ref<SubLink>> {
+    let mut found = None;
+    parent.node().any_child(&mut |clause| {
+        clause.contains_in_level(&mut |node| {
+            found = node.as_sublink().filter(|link| link.query() == Some(query));
+            found.is_some()
+        })
+    });
+    found
+}
+
+impl Statement {
+    pub fn consumers(&self, query: Ref<Query>) -> Consumers {
+        let mut consumers = Consumers { stop: Stop::Never, levels: vec![query] };
+        let mut visited = 0;
+        while let Some(&level) = consumers.levels.get(visited) {
+            visited += 1;
+            let (stop, readers) = self.next_consumers(level);
+            consumers.stop = consumers.stop.max(stop);
+            for reader in readers {
+                if !consumers.levels.contains(&reader) {
+                    consumers.levels.push(reader);
+                }
+            }
+        }
+        consumers
+    }
+
+    fn next_consumers(&self, query: Ref<Query>) -> (Stop, Vec<Ref<Query>>) {
+        if is_total(query) || self.joined.contains(&query) {
+            return (Stop::Never, Vec::new());
+        }
+        let Some(parent) = self.nesting.ancestor(query, 1) else {
+            return (self.baseline.stop_of_root(query), Vec::new());
+        };
+        let own = if query.limitCount.is_null() { Stop::Never } else { Stop::Limit };
+        if let Some(cte) = items!(parent.cteList, CommonTableExpr).find(|cte| body(*cte) == Some(query)) {
+            let mut readers = parent.levels();
+            readers.retain(|reader| reader.entries().any(|entry| self.nesting.cte(*reader, entry) == Some(cte)));
+            return (own, readers);
+        }
+        let Some(link) = link_to(parent, query) else { return (own, vec![parent]) };
+        let is_conjunct =
+            || child!(parent.jointree).is_some_and(|it| conditions(it).iter().any(|it| it.is(link.node())));
+        match link.kind() {
+            SubLinkKind::Scalar | SubLinkKind::Array => (own, Vec::new()),
+            SubLinkKind::Any if is_conjunct() && becomes_join(link.node()) => (own, vec![parent]),
+            _ => (Stop::Limit, vec![parent]),
+        }
+    }
+
+    /// Whether no error can come from evaluating the first of these levels for more rows than are fetched.
+    pub fn can_read_ahead(&self, consumers: &Consumers) -> bool {
+        consumers.stop == Stop::Never
+            || consumers.levels.iter().enumerate().all(|(position, level)| {
+                let mut expressions = self.early_expressions(*level);
+                let has_laterals = level.entries().any(|entry| entry.lateral && entry.is_subquery());
+                let is_streamed = consumers.levels.iter().all(|level| level.sortClause.is_null());
+                if position == 0 && consumers.stop == Stop::Reader && is_streamed && !has_laterals {
+                    // Any plan without a requested order may evaluate the others first.
+                    expressions.retain(|expression| expression.has_sublinks());
+                }
+                let mut sources = level.entries().filter_map(|entry| field!(entry.subquery));
+                expressions.into_iter().all(cannot_fail)
+                    && (position > 0 || sources.all(|source| cannot_fail(source.node())))
+            })
+    }
+
+    /// What a level may evaluate for rows that are not fetched.
+    fn early_expressions(&self, level: Ref<Query>) -> Vec<NodeRef> {
+        let mut expressions = child!(level.jointree).map_or_else(Vec::new, all_conditions);
+        expressions.extend(child!(level.havingQual));
+        expressions.extend(level.entries().filter_map(compat::group_expressions).map(Ref::node));
+        let outputs = items!(level.targetList, TargetEntry);
+        let early = outputs.filter(|output| level != self.root || !can_postpone(level, *output));
+        expressions.extend(early.map(Ref::value));
+        expressions
+    }
+
+    /// Moves the statement's FROM, ORDER BY and LIMIT into a subquery, if outputs that can fail would be computed before them.
+    pub fn postpone_outputs(&self) {
+        let root = self.root;
+        let is_late = |output: Ref<TargetEntry>| can_postpone(root, output) && !cannot_fail(output.value());
+        if self.baseline.stop_of_root(root) == Stop::Never
+            || (root.sortClause.is_null() && root.limitCount.is_null())
+            || !root.outputs().any(is_late)
+        {
+            return;
+        }
+        let inner = copy_with!(root, cteList = Nil, targetList = Nil, hasRecursive = false).copy();
+        let mut outputs = Vec::new();
+        for output in items!(root.targetList, TargetEntry) {
+            let value = if can_postpone(root, output) {
+                lift(output.value(), 0, inner)
+            } else {
+                let key = add_output(inner, output.value().copy());
+                set!(key, ressortgroupref = output.ressortgroupref);
+                output.value().as_column(1, key.resno)
+            };
+            if !output.resjunk {
+                outputs.push(copy_with!(output, expr = value, ressortgroupref = 0_u32));
+            }
+        }
+        move_down(inner, 1);
+        root.remove_tables_and_groups();
+        set!(root, sortClause = Nil, limitCount = Nil, targetList = NodeList::of(outputs));
+        set!(root, jointree = from([table_ref(1)], []));
+        add_source(root, inner, c"fetched");
+    }
+}
+
+/// A copy of an expression that reads its columns from outputs of `inner`. `depth` counts the queries that have been entered.
+fn lift(node: NodeRef, depth: u32, inner: Ref<Query>) -> NodeRef {
+    let Some(column) = node.as_var().filter(|column| column.varlevelsup == depth) else {
+        let depth = depth + u32::from(node.as_query().is_some());
+        return node.map_children(&mut |child| lift(child, depth, inner));
+    };
+    let value = copy_with!(column, varlevelsup = 0_u32).node().copy();
+    let known = inner.outputs().find(|output| output.value().equals(value));
+    let lifted = value.as_column(1, known.unwrap_or_else(|| add_output(inner, value)).resno);
+    lifted.shift_levels(depth.cast_signed(), 0);
+    lifted
+}
