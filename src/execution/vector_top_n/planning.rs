@@ -73,7 +73,7 @@ pub unsafe fn add_paths(root: *mut PlannerInfo, input: *mut RelOptInfo, output: 
                 .min(batch_cost(child) * 0.9);
             set!(path, startup_cost = path.startup_cost - saved, total_cost = path.total_cost - saved);
         } else if let Some(key) = first_key.and_then(NodeRef::as_var).filter(|_| is_number)
-            && driving_rel(child).index() == key.varno
+            && root.rel_at(key.varno) == Some(driving_rel(child))
         {
             // The bound drops rows before the joins, and most vectors if the table is ordered by the key.
             let least = if root.clustering(key.node()) > 0.95 { ORDERED_SHARE } else { UNORDERED_SHARE };

@@ -5,6 +5,9 @@ use crate::node::{NodeRef, Planner};
 use crate::pg_sys;
 use crate::pg_sys::{Datum, Oid};
 
+/// What PostgreSQL assumes without statistics (`DEFAULT_NUM_DISTINCT`).
+pub(crate) const DEFAULT_DISTINCT_VALUES: f64 = 200.0;
+
 /// A column's statistics as a row of pg_statistic.
 #[derive(Debug)]
 pub struct Summary {
@@ -321,8 +324,7 @@ unsafe fn correlation_of(tuple: pg_sys::HeapTuple) -> f64 {
 pub unsafe fn distinct_values(root: *mut pg_sys::PlannerInfo, expression: *mut pg_sys::Node) -> (f64, bool) {
     // SAFETY: `expression` belongs to `root`, and `variable` is released after its last use.
     unsafe {
-        let mut variable = pg_sys::VariableStatData::default();
-        pg_sys::examine_variable(root, expression, 0, &mut variable);
+        let Some(mut variable) = look_up(root, expression) else { return (DEFAULT_DISTINCT_VALUES, false) };
         let mut is_default = false;
         let count = pg_sys::get_variable_numdistinct(&mut variable, &mut is_default);
         release(&variable);
@@ -347,11 +349,26 @@ unsafe fn examine<T>(
 ) -> Option<T> {
     // SAFETY: `column` belongs to `root`, and the row is released only after `inspect` has returned.
     unsafe {
-        let mut variable = pg_sys::VariableStatData::default();
-        pg_sys::examine_variable(root, column, 0, &mut variable);
+        let variable = look_up(root, column)?;
         let found = (!variable.statsTuple.is_null()).then(|| inspect(variable.statsTuple));
         release(&variable);
         found
+    }
+}
+
+/// `None` above a set operation. The result must be released.
+///
+/// # Safety
+/// `expression` must be one of the query that is being planned.
+unsafe fn look_up(root: *mut pg_sys::PlannerInfo, expression: *mut pg_sys::Node) -> Option<pg_sys::VariableStatData> {
+    // SAFETY: `expression` is well-formed and belongs to `root`.
+    unsafe {
+        if NodeRef::new(expression)?.has_set_operation_columns() {
+            return None;
+        }
+        let mut variable = pg_sys::VariableStatData::default();
+        pg_sys::examine_variable(root, expression, 0, &mut variable);
+        Some(variable)
     }
 }
 

@@ -31,6 +31,11 @@ impl NodeRef {
         unsafe { pg_sys::contain_vars_of_level(self.raw(), levels_up) }
     }
 
+    /// Whether it refers to the result of a set operation. Such columns belong to no relation, and looking up their statistics raises an error.
+    pub fn has_set_operation_columns(self) -> bool {
+        self.contains_in_level(&mut |node| node.as_var().is_some_and(|column| column.varno == 0))
+    }
+
     /// The columns of a planned expression. The `PVC_` flags say what to do with aggregates, window functions and placeholders.
     pub fn pull_columns(self, flags: u32) -> NodeList {
         // SAFETY: returns a new list of nodes of the handle's tree.

@@ -1,6 +1,7 @@
 //! Handles for the planner's state. They are valid while their query is being planned.
 
 use super::{NodeList, NodeRef, Ref, Relids, children, field, items, list_of, relids};
+use crate::catalog::statistic::DEFAULT_DISTINCT_VALUES;
 use crate::compat;
 use crate::ffi::externs;
 use crate::pg_sys::{
@@ -177,6 +178,9 @@ impl Planner {
 
     /// The estimated number of distinct keys among so many rows.
     pub fn group_count(self, keys: &[NodeRef], rows: f64) -> f64 {
+        if keys.iter().any(|key| key.has_set_operation_columns()) {
+            return rows.clamp(1.0, DEFAULT_DISTINCT_VALUES);
+        }
         // SAFETY: reads statistics; the last two arguments are optional.
         unsafe {
             pg_sys::estimate_num_groups(
