@@ -78,6 +78,15 @@ pub fn remove_nulling_join(_column: &mut pgrx::pg_sys::Var, _join: i32) {
     }
 }
 
+/// Whether a node is the FORMAT or RETURNING clause of an SQL/JSON expression. They exist from 16 on.
+#[inline]
+pub fn is_json_clause(_tag: NodeTag) -> bool {
+    #[cfg(not(feature = "pg15"))]
+    return matches!(_tag, NodeTag::T_JsonFormat | NodeTag::T_JsonReturning);
+    #[cfg(feature = "pg15")]
+    false
+}
+
 /// Whether a node is an SQL/JSON constructor, such as JSON_ARRAYAGG. They exist from 16 on.
 pub fn is_json_constructor(_tag: NodeTag) -> bool {
     #[cfg(not(feature = "pg15"))]

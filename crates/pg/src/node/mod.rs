@@ -99,9 +99,19 @@ impl NodeRef {
     #[inline]
     fn is_leaf(self) -> bool {
         matches!(self.tag(), NodeTag::T_Var | NodeTag::T_Const | NodeTag::T_Param | NodeTag::T_RangeTblRef)
+            || super::compat::is_json_clause(self.tag())
     }
 
-    /// Whether `test` holds for a direct child. Subqueries count as children.
+    /// Whether it is a part of an expression that PostgreSQL's mutator visits, but at which its walkers cannot start.
+    fn is_fragment(self) -> bool {
+        let first = match self.view() {
+            View::List(list) => list.member(1).unwrap_or(self),
+            _ => self,
+        };
+        first.tag() == NodeTag::T_CaseWhen || super::compat::is_json_clause(first.tag())
+    }
+
+    /// Whether `test` holds for a direct child. Subqueries count as children, and so do the conditions and results of a CASE.
     pub fn any_child(self, mut test: &mut dyn FnMut(Self) -> bool) -> bool {
         #[pgrx::pg_guard]
         unsafe extern "C-unwind" fn call(node: *mut Node, test: *mut c_void) -> bool {
@@ -121,6 +131,10 @@ impl NodeRef {
             View::BoolExpr(connective) => Some(nodes!(connective.args)),
             View::TargetEntry(entry) => return child!(entry.expr).is_some_and(test),
             View::RelabelType(cast) => return child!(cast.arg).is_some_and(test),
+            View::RestrictInfo(info) => return child!(info.clause).is_some_and(test),
+            View::CaseWhen(branch) => {
+                return child!(branch.expr).is_some_and(&mut *test) || child!(branch.result).is_some_and(test);
+            }
             View::FromExpr(from) => {
                 return child!(from.fromlist).is_some_and(&mut *test) || child!(from.quals).is_some_and(test);
             }
@@ -138,14 +152,19 @@ impl NodeRef {
         }
     }
 
-    /// A copy of the node with `change` applied to each direct child.
+    /// A copy of the node with `change` applied to each direct child. Any walker can start at such a child: for a CASE, `change` gets the
+    /// conditions and results, but not the WHEN clauses.
     pub fn map_children(self, mut change: &mut dyn FnMut(Self) -> Self) -> Self {
         #[pgrx::pg_guard]
         unsafe extern "C-unwind" fn call(node: *mut Node, change: *mut c_void) -> *mut Node {
             // SAFETY: the mutator passes children of a well-formed node, and the context given below.
             let (child, change) =
                 unsafe { (NodeRef::new(node), &mut **change.cast::<&mut dyn FnMut(NodeRef) -> NodeRef>()) };
-            child.map_or(node, |child| change(child).raw())
+            match child {
+                Some(child) if child.is_fragment() => child.map_children(change).raw(),
+                Some(child) => change(child).raw(),
+                None => node,
+            }
         }
         super::memory::stack::check_depth();
         // SAFETY: the tag selects the mutator, and `change` outlives the walk.
