@@ -1,6 +1,7 @@
 //! Decides which scans of a heap may run in batches, and which of them gain from that without a columnstore index.
 
 use super::heap_planning::statement;
+use super::stored_form;
 use crate::execution::batch_path::{can_project, vectorizable};
 use crate::execution::{settings, toast_cost};
 use crate::pg::node::{NodeList, NodeRef, Planner, PlannerRel, field, nodes};
@@ -10,7 +11,7 @@ fn levels(root: Planner) -> impl Iterator<Item = Planner> {
     std::iter::successors(Some(root), |&level| field!(level.parent_root))
 }
 
-/// Whether the statement needs TIDs or other system columns, or the heap's order.
+/// Whether the statement needs TIDs or other system columns, the heap's order, or values as they are stored.
 pub(super) fn needs_heap_semantics(root: Planner, rel: PlannerRel, clauses: NodeList) -> bool {
     let mut is_system_column =
         |node: NodeRef| node.as_var().is_some_and(|var| var.varno == rel.index() && var.varattno < 0);
@@ -22,6 +23,7 @@ pub(super) fn needs_heap_semantics(root: Planner, rel: PlannerRel, clauses: Node
         || crate::pg::node::relids!(root.all_result_relids).contains(rel.index())
         || nodes!(target.exprs).iter().chain(clauses.iter()).any(|node| node.contains(&mut is_system_column))
         || observes_heap_order(root)
+        || stored_form::is_inspected(root)
 }
 
 /// Without stripes, a scan gains only below a vectorized node. It must also not fetch TOASTed values that PostgreSQL would pass on.

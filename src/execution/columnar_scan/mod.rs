@@ -42,6 +42,7 @@ mod predicate;
 mod prefilter;
 pub(super) mod runtime_filter;
 mod source;
+mod stored_form;
 pub(super) mod summary;
 pub mod zone_filter;
 
