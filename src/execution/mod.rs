@@ -39,6 +39,7 @@ mod records;
 pub mod settings;
 mod shared_state;
 mod slot_rows;
+mod speculation;
 mod subquery_scan;
 mod toast_columns;
 pub mod toast_cost;

@@ -241,6 +241,7 @@ fn next_in_table(state: &mut State, wanted: &dyn Fn(usize) -> bool) -> Result<Op
     loop {
         batches.program.release_batch();
         Contexts(node).reset_batch();
+        state.scan.complete_conditions(&state.predicates, &state.filter, &state.awaited);
         let mut collapser = state.collapser.as_deref_mut().filter(|_| state.runtime_filters.is_empty());
         let part = batches.next_part(scan, collapser.as_deref_mut())?;
         if let Some((batch, vectors)) = collapser.map_or(Ok(None), RunCollapser::flush)? {

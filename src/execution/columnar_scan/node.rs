@@ -38,7 +38,7 @@ use crate::pg::transaction::snapshot::Snap;
 use orochi_encoding::Selection;
 use orochi_kernels::batch::Kind;
 use pgrx::pg_guard;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::result::Result;
 
@@ -157,6 +157,32 @@ impl ColumnarScan {
             .collect()
     }
 
+    /// `predicates` must be those of this node.
+    fn set_conditions(self, predicates: &[Predicate], filter: &SharedFilter) {
+        let context = self.0.eval_context();
+        // SAFETY: the operands were compiled for this node, and read no columns.
+        let conditions = predicates.iter().map(|predicate| unsafe { predicate.condition(context) });
+        let conditions = context.row_memory().run(|| conditions.collect::<Result<_, _>>()).or_raise();
+        filter.0.borrow_mut().set_conditions(conditions);
+    }
+
+    fn count_awaited(self, predicates: &[Predicate]) -> usize {
+        // SAFETY: the operands were compiled for this node.
+        predicates.iter().filter(|predicate| unsafe { predicate.awaits_subquery(self.0.eval_context()) }).count()
+    }
+
+    /// Evaluates the conditions again if a subquery has run that they awaited.
+    #[inline]
+    pub(super) fn complete_conditions(self, predicates: &[Predicate], filter: &SharedFilter, awaited: &Cell<usize>) {
+        if awaited.get() == 0 {
+            return;
+        }
+        let remaining = self.count_awaited(predicates);
+        if awaited.replace(remaining) != remaining {
+            self.set_conditions(predicates, filter);
+        }
+    }
+
     pub fn finder(self) -> Finder<'static> {
         Finder { relation: self.index(), desc: self.descriptor(), parent: Some(self.0.base()) }
     }
@@ -197,6 +223,8 @@ pub struct State {
     pub filter: SharedFilter,
     /// The conditions have the values of this scan.
     current: bool,
+    /// The number of conditions that lack their value, because it awaits a subquery.
+    pub awaited: Cell<usize>,
     /// The workers' shared memory has gone, and the scan with it.
     pub finished: bool,
     /// Where the result has each column, if it consists of columns and [`Self::predicates`] are all clauses.
@@ -236,6 +264,7 @@ impl State {
                 fields.flatten().map(Rc::from),
             )))),
             current: false,
+            awaited: Cell::new(0),
             finished: false,
             batches: None,
             collapser: None,
@@ -255,13 +284,15 @@ impl State {
             // SAFETY: the node owns the new scan until `close`.
             unsafe { (*self.scan.0.raw()).ss.ss_currentScanDesc = desc };
         }
-        if !self.current {
+        if self.current {
+            self.scan.complete_conditions(&self.predicates, &self.filter, &self.awaited);
+        } else {
             self.evaluate();
             self.current = true;
-            if let Some(sibling) = self.sibling.take() {
-                // SAFETY: an Append runs one child at a time, so the later scans are not running.
-                unsafe { sibling.prefetch_following() }.or_raise();
-            }
+        }
+        if let Some(sibling) = self.sibling.take_if(|_| self.awaited.get() == 0) {
+            // SAFETY: an Append runs one child at a time, so the later scans are not running.
+            unsafe { sibling.prefetch_following() }.or_raise();
         }
     }
 
@@ -302,11 +333,8 @@ impl State {
 
     /// Evaluates the operands of the zone map conditions with the current parameters.
     pub fn evaluate(&self) {
-        let context = self.scan.0.eval_context();
-        // SAFETY: the operands were compiled for this node, and read no columns.
-        let conditions = self.predicates.iter().map(|predicate| unsafe { predicate.condition(context) });
-        let conditions = context.row_memory().run(|| conditions.collect::<Result<_, _>>()).or_raise();
-        self.filter.0.borrow_mut().set_conditions(conditions);
+        self.scan.set_conditions(&self.predicates, &self.filter);
+        self.awaited.set(self.scan.count_awaited(&self.predicates));
     }
 
     /// Whether the scan is open and can return decoded rows without a guard.

@@ -3,6 +3,7 @@
 use super::field_zones::TypedField;
 use super::zone_filter::Condition;
 use crate::columnar::stripe::columns;
+use crate::execution::speculation;
 use crate::pg::OidExt;
 use crate::pg::catalog::collation::{equal_by_bytes, sorted_by_bytes};
 use crate::pg::catalog::types::{self, TypeLayout};
@@ -43,6 +44,7 @@ enum Kind {
 
 /// The side of a comparison that is not the column.
 struct Operand {
+    expression: NodeRef,
     value: CompiledExpr,
     /// Type of the value, or of the array's elements.
     type_oid: Oid,
@@ -158,10 +160,11 @@ impl Finder<'_> {
     /// An expression that has the same value for all rows of a scan.
     fn operand(&self, node: NodeRef, type_oid: Oid) -> Option<Operand> {
         let unknown = self.parent.is_none() && node.as_const().is_none();
-        if unknown || node.has_columns() || node.is_volatile() || node.has_subplans() || calls_user_functions(node) {
+        if unknown || node.has_columns() || node.is_volatile() || !speculation::is_recoverable(node) {
             return None;
         }
         Some(Operand {
+            expression: node,
             value: self.parent.map_or_else(|| CompiledExpr::standalone(node), |parent| parent.compile(node)),
             type_oid,
         })
@@ -169,7 +172,6 @@ impl Finder<'_> {
 }
 
 /// Whether an expression calls user-defined functions. They could fail or have side effects in a scan that finds no row.
-/// Built-in ones are evaluated once per scan, as in an index scan.
 pub fn calls_user_functions(expression: NodeRef) -> bool {
     expression.contains_in_level(&mut |node| node.functions().into_iter().any(catalog::is_user_defined))
 }
@@ -227,7 +229,21 @@ impl Predicate {
         self.field.is_some()
     }
 
-    /// The condition with the value that the operand has now.
+    /// Whether the operand needs an InitPlan that has not run. Only a row that reaches the clause may start that.
+    ///
+    /// # Safety
+    /// `context` must be an expression context in which the operand can be evaluated.
+    pub unsafe fn awaits_subquery(&self, context: EvalContext) -> bool {
+        match &self.kind {
+            Kind::Fixed(_) => false,
+            // SAFETY: the context supplies the operand's parameters.
+            Kind::Compare(_, operand) | Kind::CompareDay(_, operand) | Kind::AnyOf(operand) => unsafe {
+                context.awaits_subquery(operand.expression)
+            },
+        }
+    }
+
+    /// The condition with the value that the operand has now. If that is unknown, it excludes only NULL.
     ///
     /// # Safety
     /// `context` must be an expression context in which the operand can be evaluated; the current memory context must be
@@ -238,21 +254,23 @@ impl Predicate {
         let test = unsafe {
             match &self.kind {
                 Kind::Fixed(test) => test.clone(),
-                Kind::Compare(strategy, operand) => match operand.value.evaluate(context) {
-                    Some(value) => {
+                Kind::Compare(strategy, operand) => match operand.evaluate(context) {
+                    Value::Known(value) => {
                         if *strategy == Strategy::Equal {
                             hashes.extend(operand.hash(value));
                         }
                         compare(*strategy, self.order, operand.keys(value))
                     }
-                    None => Test::Never,
+                    Value::Null => Test::Never,
+                    Value::Unknown => Test::NotNull,
                 },
-                Kind::CompareDay(strategy, operand) => match operand.value.evaluate(context) {
-                    Some(value) => compare_day(*strategy, value.value() as i64),
-                    None => Test::Never,
+                Kind::CompareDay(strategy, operand) => match operand.evaluate(context) {
+                    Value::Known(value) => compare_day(*strategy, value.value() as i64),
+                    Value::Null => Test::Never,
+                    Value::Unknown => Test::NotNull,
                 },
-                Kind::AnyOf(operand) => match operand.value.evaluate(context) {
-                    Some(array) => {
+                Kind::AnyOf(operand) => match operand.evaluate(context) {
+                    Value::Known(array) => {
                         // Nothing equals a NULL element.
                         let elements: Vec<Datum> = FlatArray::from_datum(array).elements().flatten().collect();
                         if elements.len() <= MAX_HASHES {
@@ -261,7 +279,8 @@ impl Predicate {
                         }
                         operand.element_keys(&elements)?.map_or(Test::NotNull, Test::OneOf)
                     }
-                    None => Test::Never,
+                    Value::Null => Test::Never,
+                    Value::Unknown => Test::NotNull,
                 },
             }
         };
@@ -284,7 +303,30 @@ impl Predicate {
     }
 }
 
+/// The value of an operand.
+enum Value {
+    Known(Datum),
+    Null,
+    /// It raises an error, or awaits a subquery.
+    Unknown,
+}
+
 impl Operand {
+    /// # Safety
+    /// As for [`Predicate::condition`].
+    unsafe fn evaluate(&self, context: EvalContext) -> Value {
+        // SAFETY: the context supplies the operand's parameters.
+        if unsafe { context.awaits_subquery(self.expression) } {
+            return Value::Unknown;
+        }
+        // SAFETY: the operand reads no columns.
+        match speculation::attempt(|| unsafe { self.value.evaluate(context) }) {
+            Some(Some(value)) => Value::Known(value),
+            Some(None) => Value::Null,
+            None => Value::Unknown,
+        }
+    }
+
     /// The range of keys that contains a value, if it has one.
     ///
     /// # Safety

@@ -242,6 +242,8 @@ pub struct ZoneFilter {
     pub fields: Option<Rc<[JsonField]>>,
     /// From the scan's quals.
     conditions: Vec<Condition>,
+    /// The conditions have changed since the stripe's vectors were chosen.
+    has_new_conditions: bool,
     /// Added by ancestors at run time.
     bounds: Vec<(Owner, Vec<Condition>)>,
     /// Columns that joins above compare with their keys.
@@ -274,6 +276,7 @@ impl ZoneFilter {
             columns,
             fields,
             conditions: Vec::new(),
+            has_new_conditions: false,
             bounds: Vec::new(),
             keys: Vec::new(),
             left: Vec::new(),
@@ -303,6 +306,7 @@ impl ZoneFilter {
     /// Sets the conditions, which are implicitly ANDed.
     pub fn set_conditions(&mut self, conditions: Vec<Condition>) {
         self.conditions = conditions;
+        self.has_new_conditions = true;
         self.prefilter.iter_mut().for_each(Prefilter::restart);
     }
 
@@ -482,6 +486,7 @@ impl Filter for SharedFilter {
     ) -> Result<(), OrochiError> {
         let mut filter = self.0.borrow_mut();
         filter.narrow_vectors(store, stripe, vectors)?;
+        filter.has_new_conditions = false;
         if let Some(order) = filter.order {
             order.sort_vectors(store, stripe, vectors)?;
         }
@@ -521,6 +526,7 @@ impl Filter for SharedFilter {
         let counts = filter.counts();
         // Bounds may have been set since the stripe was opened.
         if !filter.bounds.is_empty() && !all_can_pass(filter.bounds(), store, reader.stripe(), vector)?
+            || filter.has_new_conditions && !all_can_pass(&filter.conditions, store, reader.stripe(), vector)?
             || !filter.may_change_extremes(store, reader.stripe(), vector)?
         {
             counts.vectors_read.fetch_sub(1, Ordering::Relaxed);

@@ -3,6 +3,7 @@
 use super::ordinals::Conversion;
 use super::plan::Bound;
 use super::planning::is_key_equality;
+use crate::execution::speculation::is_recoverable;
 use crate::pg::catalog;
 use crate::pg::node::build::Strategy;
 use crate::pg::node::infallible::is_infallible;
@@ -103,8 +104,13 @@ impl Sides {
         let mut found: Vec<_> = quals.iter().filter_map(|qual| self.inequality(*qual)).collect();
         // Operands are evaluated ahead of the other quals, and those of the build side also for keys without a match.
         let is_guarded = found.len() < quals.len() || found.len() > 2;
+        // The first clause guards the second. The executor can only allow for that by recovering from the error.
+        let may_fail_early = |range: &Inequality, operand: NodeRef| {
+            !is_guarded && (quals.first().is_some_and(|first| first.is(range.clause)) || is_recoverable(operand))
+        };
         found.retain(|range| {
-            (!is_guarded || is_infallible(range.probe)) && (!(is_guarded || has_keys) || is_infallible(range.build))
+            (is_infallible(range.probe) || may_fail_early(range, range.probe))
+                && (is_infallible(range.build) || !has_keys && may_fail_early(range, range.build))
         });
         let (uppers, lowers): (Vec<_>, Vec<_>) = found.into_iter().partition(|range| range.is_upper);
         let closed = || lowers.iter().copied().filter(|lower| lower.bound != Bound::OpenEnded);

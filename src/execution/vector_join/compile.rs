@@ -3,7 +3,7 @@
 use super::key_filters::KeyFilters;
 use super::ordinals::Conversion;
 use super::plan;
-use super::ranges::Range;
+use super::ranges::{Operand, Range};
 use super::state::{Phase, Side, State};
 use crate::execution::batch_node::VectorNode;
 use crate::execution::batch_path::can_project;
@@ -67,13 +67,14 @@ pub fn compile(node: CustomNode, flags: ExecFlags) -> Result<State, OrochiError>
         let mut operand = |own: NodeRef, other: NodeRef| {
             let conversion = Conversion::of(own.result_type(), other.result_type())
                 .ok_or_else(|| OrochiError::Internal("unsupported range bound in VectorJoin plan".into()))?;
-            Ok::<_, OrochiError>((compiler_of_pairs.add(own)?, conversion))
+            Operand::new(own, conversion, &mut compiler_of_pairs, compiler, node.eval_context())
         };
         ranges.push(Range {
             limit: range.limit,
             bound: range.bound,
             probe: operand(range.probe, range.build)?,
             build: operand(range.build, range.probe)?,
+            has_failed: false,
         });
     }
     // Otherwise the parent reads rows, and these are not needed.

@@ -2,6 +2,7 @@
 
 use super::pairs::{BuildRows, Pairs, ProbeRows};
 use super::plan::JoinKind;
+use super::ranges::Range;
 use super::state::{Joined, Phase, State};
 use crate::execution::batch_node::Batch;
 use crate::execution::contexts::Contexts;
@@ -218,13 +219,16 @@ impl State {
         for condition in &self.residual {
             self.program.filter(*condition, rows, pairs)?;
         }
+        for range in self.ranges.iter().filter(|range| range.needs_filter()) {
+            range.filter(&mut self.program, rows, pairs)?;
+        }
         Ok(())
     }
 
     /// The rows that have a match which passes the join quals, and the first such match of each.
     fn matched(&mut self, probing: &Probing) -> Result<(Selection, Vec<u32>), OrochiError> {
         let mut current = probing.first.get(..probing.batch.len).unwrap_or_default().to_vec();
-        if self.residual.is_empty() {
+        if self.residual.is_empty() && !self.ranges.iter().any(Range::needs_filter) {
             return Ok((probing.found, current));
         }
         let mut matched = Selection::none();

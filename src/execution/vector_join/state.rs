@@ -142,6 +142,7 @@ impl State {
         self.overflow = None;
         self.reported_bytes = 0;
         self.program.restart();
+        self.ranges.iter_mut().for_each(Range::restart);
         self.probe.program.restart();
         self.build.program.restart();
         // Files hold parts of both sides.

@@ -45,6 +45,12 @@ impl Bound {
         bound(0).zip(bound(1)).map(Into::into).ok_or("a window frame offset that is not a valid constant")
     }
 
+    /// Whether each row is in its own frame.
+    pub fn includes_current_row([start, end]: [Self; 2]) -> bool {
+        matches!(start, Self::Rows(..=0) | Self::Groups(..=0) | Self::Range { is_preceding: true })
+            && matches!(end, Self::Rows(0..) | Self::Groups(0..) | Self::Range { is_preceding: false })
+    }
+
     /// How far ahead the end of the partition must be known.
     pub fn lookahead(self) -> i64 {
         match self {

@@ -17,6 +17,7 @@ use crate::execution::vector_sort::plan::SortPlan;
 use crate::execution::vector_sort::planning::is_enabled;
 use crate::pg::compat::windows::run_conditions;
 use crate::pg::node::build::Strategy;
+use crate::pg::node::infallible;
 use crate::pg::node::{
     NodeList, NodeRef, PathView, PlanView, Planner, PlannerRel, Ref, child, children, costs, field, items, nodes, set,
 };
@@ -50,6 +51,7 @@ struct Window {
 /// The windows of one of PostgreSQL's paths from the bottom up, and whether it needs a full sort.
 fn windows(root: Planner, mut path: Ref<Path>) -> Option<(Vec<Window>, bool)> {
     let (mut found, mut sorts, rel) = (Vec::new(), false, path.parent);
+    let mut stops_early = may_stop_early(root);
     while path.parent == rel {
         let window = match path.view() {
             PathView::SortPath(sort) => {
@@ -70,6 +72,18 @@ fn windows(root: Planner, mut path: Ref<Path>) -> Option<(Vec<Window>, bool)> {
         let mut calls = calls(path.target().expressions());
         calls.retain(|call| call.winref == clause.winref);
         let frame = Bound::of_frame(clause.frameOptions, [child!(clause.startOffset), child!(clause.endOffset)]);
+        let conditions = run_conditions(window);
+        stops_early |= !conditions.is_empty();
+        let functions = frame.ok().and_then(|frame| {
+            let vectorized = |call: &Ref<WindowFunc>| {
+                let function = Function::of_call(*call).ok()?;
+                // Arguments are evaluated for whole batches, and those of aggregates regardless of the frames.
+                let is_aggregate = !matches!(function, Function::Value(_));
+                let has_extra_rows = stops_early || is_aggregate && !Bound::includes_current_row(frame);
+                (!has_extra_rows || !operand_can_fail(call.node(), &input.target().expressions())).then_some(function)
+            };
+            calls.iter().map(vectorized).collect()
+        });
         found.push(Window {
             original: *window,
             target: path.target(),
@@ -78,14 +92,31 @@ fn windows(root: Planner, mut path: Ref<Path>) -> Option<(Vec<Window>, bool)> {
             partitioned: children!(clause.partitionClause).len(),
             pathkeys: root.pathkeys(NodeList::of(keys.iter().copied()), nodes!(root.processed_tlist)),
             keys,
-            functions: frame.and_then(|_| calls.iter().copied().map(Function::of_call).collect()).ok(),
+            functions,
             calls,
-            conditions: run_conditions(window),
+            conditions,
         });
         path = input;
     }
     found.reverse();
     Some((found, sorts))
+}
+
+/// Whether a LIMIT, EXISTS or a cursor may leave rows of this level unread.
+fn may_stop_early(root: Planner) -> bool {
+    let reads_all = |level: &Planner| level.query().hasAggs && level.query().groupClause.is_null();
+    let parents = std::iter::successors(field!(root.parent_root), |&level| field!(level.parent_root));
+    // A CTE is planned before the fraction of its parent is known.
+    let mut levels = std::iter::once(root).chain(parents.take_while(|level| !reads_all(level)));
+    levels.any(|level| level.tuple_fraction > 0.0 || !level.query().limitCount.is_null())
+}
+
+/// Whether an operand of a node can raise an error. `inputs` are computed below the window.
+fn operand_can_fail(node: NodeRef, inputs: &[NodeRef]) -> bool {
+    node.any_child(&mut |operand| {
+        !inputs.iter().any(|input| input.equals(operand))
+            && (infallible::can_fail(operand) || operand_can_fail(operand, inputs))
+    })
 }
 
 /// PostgreSQL restricts window functions to the leader, because processes could order peers differently. That does not matter if each

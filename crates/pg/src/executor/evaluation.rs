@@ -44,6 +44,18 @@ impl EvalContext {
         unsafe { (*self.raw()).ecxt_outertuple = slot.raw() };
     }
 
+    /// Whether evaluating an expression may run an InitPlan, because it reads a parameter that has not been computed yet.
+    ///
+    /// # Safety
+    /// The expression's executor parameters must be those of the context's plan.
+    pub unsafe fn awaits_subquery(self, expression: NodeRef) -> bool {
+        expression.contains(&mut |node| {
+            let Some(parameter) = node.as_param().filter(|parameter| parameter.is_exec()) else { return false };
+            // SAFETY: the array has an element for each executor parameter of the plan.
+            unsafe { !(*self.ecxt_param_exec_vals.add(parameter.paramid as usize)).execPlan.is_null() }
+        })
+    }
+
     /// Runs the shutdown callbacks and frees the context.
     ///
     /// # Safety
