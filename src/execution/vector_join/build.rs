@@ -7,7 +7,7 @@ use crate::monitor::counters::{self, Counter};
 use crate::pg::check_for_interrupts;
 use crate::pg::error::OrochiError;
 use orochi_kernels::batch::Column;
-use orochi_kernels::join::{Marks, RangeIndex, Stored};
+use orochi_kernels::join::{RangeIndex, Skips, Stored};
 use std::rc::Rc;
 
 impl State {
@@ -61,9 +61,7 @@ impl State {
         };
         self.table.finish(pause).map_err(out_of_memory)?;
         self.seal_columns()?;
-        if self.shape.join_kind.marks() {
-            self.marks = Marks::none(self.table.len());
-        }
+        self.clear_marks();
         self.record_size();
         Ok(())
     }
@@ -72,6 +70,7 @@ impl State {
     pub fn build_memory(&self) -> usize {
         let columns: usize = self.columns.iter().map(Stored::memory).sum();
         let ranges = if self.ranges.is_empty() { 0 } else { self.table.len() * RangeIndex::ROW_BYTES };
-        ranges + columns + self.table.memory() + self.marks.memory() + self.key_filters.memory()
+        let skips = if self.needs_skips() { self.table.len() * Skips::ROW_BYTES } else { 0 };
+        ranges + skips + columns + self.table.memory() + self.marks.memory() + self.key_filters.memory()
     }
 }

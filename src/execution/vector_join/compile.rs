@@ -2,7 +2,7 @@
 
 use super::key_filters::KeyFilters;
 use super::ordinals::Conversion;
-use super::plan;
+use super::plan::{self, JoinKind};
 use super::ranges::{Operand, Range};
 use super::state::{Phase, Side, State};
 use crate::execution::batch_node::VectorNode;
@@ -13,10 +13,11 @@ use crate::execution::expression::{Compiler, kind_of, kinds_of};
 use crate::execution::vector_aggregate::key_type;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{CustomNode, ExecFlags, ExecNode};
+use crate::pg::node::infallible::fails_only_by_overflow;
 use crate::pg::node::{NodeRef, Relids, children, nodes};
 use orochi_kernels::aggregate::{Equality, Key};
 use orochi_kernels::batch::Kind;
-use orochi_kernels::join::{Marks, Table};
+use orochi_kernels::join::{Marks, Skips, Table};
 use std::rc::Rc;
 use std::result::Result;
 
@@ -61,6 +62,8 @@ pub fn compile(node: CustomNode, flags: ExecFlags) -> Result<State, OrochiError>
         .fold(Relids::default(), |params, key| params.union(key.parameter_ids()));
     let mut compiler_of_pairs = compiler();
     let targets = nodes!(plan.targetlist).values();
+    let stops_at_first_match = matches!(shape.join_kind, JoinKind::ProbeSemi | JoinKind::ProbeAnti);
+    let may_look_ahead = stops_at_first_match && residual.iter().all(|qual| fails_only_by_overflow(*qual));
     let residual = compiler_of_pairs.add_all(residual.iter().copied())?;
     let mut ranges = Vec::new();
     for range in range_clauses {
@@ -108,6 +111,7 @@ pub fn compile(node: CustomNode, flags: ExecFlags) -> Result<State, OrochiError>
         shape,
         program: compiler_of_pairs.finish(),
         residual,
+        may_look_ahead,
         filters,
         output,
         wanted: used_columns(scan),
@@ -115,6 +119,8 @@ pub fn compile(node: CustomNode, flags: ExecFlags) -> Result<State, OrochiError>
         phase: Phase::Build,
         columns: Rc::default(),
         marks: Marks::default(),
+        skips: Skips::default(),
+        probed_rows: 0,
         probing: None,
         rows: None,
         spill: Default::default(),
@@ -122,6 +128,7 @@ pub fn compile(node: CustomNode, flags: ExecFlags) -> Result<State, OrochiError>
         shared: None,
         reported_bytes: 0,
         removed: 0,
+        visited_pairs: 0,
         peak: 0,
         table_rows: 0,
     };

@@ -44,6 +44,9 @@ pub fn explain(state: &State, node: CustomNode, out: NodeExplain) {
         out.integer(c"Build Rows", state.table_rows as i64);
         out.size(c"Peak Memory Usage", state.peak);
     }
+    if out.analyze && state.visited_pairs > 0 {
+        out.integer(c"Pairs Visited", state.visited_pairs as i64);
+    }
     if out.analyze && state.spill.partitions > 0 {
         out.integer(c"Batches", state.spill.partitions as i64);
         out.size(c"Disk Usage", state.spill.bytes as usize);

@@ -3,7 +3,7 @@
 use super::pairs::{BuildRows, Pairs, ProbeRows};
 use super::plan::JoinKind;
 use super::ranges::Range;
-use super::state::{Joined, Phase, State};
+use super::state::{Joined, Phase, State, out_of_memory};
 use crate::execution::batch_node::Batch;
 use crate::execution::contexts::Contexts;
 use crate::pg::check_for_interrupts;
@@ -94,7 +94,10 @@ impl State {
             found = self.search_ranges(&batch, found, &mut first)?;
         }
         let is_loop = keys.is_empty() && self.ranges.is_empty();
-        let broadcast = (is_loop && found.count() >= MIN_BROADCAST_ROWS.min(self.table.len())).then_some(0);
+        // A broadcast tests a build row against the whole batch. That must at most double the tests that its first match would end.
+        let may_match_early = self.only_marks() && self.probed_rows < found.count();
+        self.probed_rows += found.count();
+        let broadcast = (is_loop && !may_match_early && self.fills_broadcast(&found)).then_some(0);
         let next = found.at_or_after(0).map(|row| (row, first[row]));
         Ok(Probing { batch: Rc::new(batch), first, found, matched, next, broadcast, paired: false })
     }
@@ -134,16 +137,26 @@ impl State {
         Ok(self.unmatched(probing, rows))
     }
 
+    fn fills_broadcast(&self, rows: &Selection) -> bool {
+        rows.count() >= MIN_BROADCAST_ROWS.min(self.table.len())
+    }
+
     /// Pairs the batch with the next build row, whose columns act as constants.
     fn nested_loop(&mut self, probing: &mut Probing) -> Result<Option<Joined>, OrochiError> {
         let join_kind = self.shape.join_kind;
+        let is_unfinished = probing.broadcast.is_some_and(|row| (row as usize) < self.table.len() / 2);
+        if is_unfinished && self.may_look_ahead && !self.fills_broadcast(&probing.found) {
+            // Most rows of a semi or anti join have matched. The others start again, with several build rows at a time.
+            probing.broadcast = None;
+            probing.paired = false;
+        }
         probing.paired |= probing.broadcast.is_some();
         while let Some(build) =
             probing.broadcast.filter(|row| (*row as usize) < self.table.len() && !probing.found.is_empty())
         {
             check_for_interrupts();
             probing.broadcast = Some(build + 1);
-            if join_kind.marks() && !join_kind.emits_pairs() && self.marks.contains(build) {
+            if self.only_marks() && self.marks.contains(build) {
                 continue;
             }
             let (mut rows, mut pairs) = (probing.found, self.in_place(probing, BuildRows::One(build)));
@@ -216,6 +229,9 @@ impl State {
 
     /// Removes the pairs that fail the join quals.
     fn apply_quals(&mut self, rows: &mut Selection, pairs: &mut Pairs) -> Result<(), OrochiError> {
+        if !self.shape.join_kind.emits_pairs() {
+            self.visited_pairs += rows.count();
+        }
         for condition in &self.residual {
             self.program.filter(*condition, rows, pairs)?;
         }
@@ -233,41 +249,104 @@ impl State {
         }
         let mut matched = Selection::none();
         let mut left = probing.found;
+        // The number of candidates that each remaining row has tested.
+        let mut tested = 0;
         while !left.is_empty() {
             check_for_interrupts();
-            let mut pairs = self.in_place(probing, BuildRows::Some(self.build_rows(&current)));
-            let mut met = left;
-            self.apply_quals(&mut met, &mut pairs)?;
+            let remaining = left.count();
+            let capacity = if self.may_look_ahead && tested > 0 { MAX_ROWS } else { probing.batch.len };
+            let met = if remaining * SPARSE >= capacity {
+                tested += 1;
+                self.test_in_place(probing, left, &mut current)?
+            } else {
+                // A few rows with many candidates must fill the batches. Doubling tests at most twice as many as necessary.
+                let count = if self.may_look_ahead { tested.clamp(1, MAX_ROWS / remaining) } else { 1 };
+                tested += count;
+                self.test_compacted(probing, left, count, &mut current)?
+            };
             matched = matched.or(&met);
-            left = left.and_not(&met);
-            for row in left.iter() {
-                current[row] = self.following(row, current[row]);
-            }
-            left.keep(&current, |row| *row != NONE);
+            left = left.and_not(&met).filter(|row| current[row] != NONE);
         }
         Ok((matched, current))
     }
 
+    /// Tests the current candidate of some rows. Returns the rows that match, and advances the others.
+    fn test_in_place(
+        &mut self,
+        probing: &Probing,
+        rows: Selection,
+        current: &mut [u32],
+    ) -> Result<Selection, OrochiError> {
+        let mut pairs = self.in_place(probing, BuildRows::Some(self.build_rows(current)));
+        let mut met = rows;
+        self.apply_quals(&mut met, &mut pairs)?;
+        for row in rows.and_not(&met).iter() {
+            current[row] = self.following(row, current[row]);
+        }
+        Ok(met)
+    }
+
+    /// The same for the next `count` candidates of each row.
+    fn test_compacted(
+        &mut self,
+        probing: &Probing,
+        rows: Selection,
+        count: usize,
+        current: &mut [u32],
+    ) -> Result<Selection, OrochiError> {
+        let mut lefts = Vec::with_capacity(rows.count() * count);
+        let mut candidates = Vec::with_capacity(lefts.capacity());
+        for row in rows.iter() {
+            let end = lefts.len() + count;
+            while current[row] != NONE && lefts.len() < end {
+                lefts.push(row as u32);
+                candidates.push(current[row]);
+                current[row] = self.following(row, current[row]);
+            }
+        }
+        let rights = BuildRows::Some(self.build_rows(&candidates));
+        let mut pairs = self.pairs(lefts.len(), ProbeRows::Some(probing.batch.clone(), lefts.clone()), rights);
+        let mut passing = Selection::first(lefts.len());
+        self.apply_quals(&mut passing, &mut pairs)?;
+        let mut met = Selection::none();
+        for pair in passing.iter() {
+            let row = lefts[pair] as usize;
+            if !met.contains(row) {
+                met.insert(row);
+                current[row] = candidates[pair];
+            }
+        }
+        Ok(met)
+    }
+
     /// Up to a batch of the remaining pairs, compacted; `None` if all could be skipped.
     fn some_pairs(&mut self, probing: &mut Probing) -> Result<Option<Joined>, OrochiError> {
-        let marking = self.shape.join_kind.marks() && !self.shape.join_kind.emits_pairs();
+        let only_marks = self.only_marks();
+        let needs_skips = self.needs_skips();
+        if needs_skips {
+            self.skips.prepare(self.table.len()).map_err(out_of_memory)?;
+        }
         let (mut lefts, mut rights) = (Vec::with_capacity(MAX_ROWS), Vec::with_capacity(MAX_ROWS));
-        let mut steps = 0;
         let mut next = probing.next;
         let mut later = probing.found.iter().skip_while(|row| probing.next.is_some_and(|(current, _)| *row <= current));
-        while let Some((row, known)) = next.filter(|_| lefts.len() < MAX_ROWS && steps < 64 * MAX_ROWS) {
-            steps += 1;
-            // A build row needs only one match. Without residual clauses, the rest of its chain was marked with it.
-            let met = marking && self.marks.contains(self.build_row(known));
-            if !met {
-                lefts.push(row as u32);
-                rights.push(self.build_row(known));
+        while let Some((row, mut candidate)) = next.filter(|_| lefts.len() < MAX_ROWS) {
+            // A build row needs only one match. Without further clauses, the rest of its chain was marked with it.
+            if needs_skips {
+                candidate = self.first_unmarked(row, candidate);
+            } else if only_marks && self.marks.contains(candidate) {
+                candidate = NONE;
             }
-            next = match if met && self.residual.is_empty() && self.ranges.is_empty() {
-                NONE
-            } else {
-                self.following(row, known)
-            } {
+            if candidate != NONE {
+                lefts.push(row as u32);
+                rights.push(self.build_row(candidate));
+                // The next position is checked when the marked ones have been skipped.
+                candidate = if needs_skips && self.range_index.is_some() {
+                    candidate + 1
+                } else {
+                    self.following(row, candidate)
+                };
+            }
+            next = match candidate {
                 NONE => later.next().map(|row| (row, probing.first[row])),
                 following => Some((row, following)),
             };

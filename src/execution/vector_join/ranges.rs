@@ -202,6 +202,18 @@ impl State {
         }
     }
 
+    /// The first match of a probe row from `from` on whose build row is not marked. [`Self::skips`] must be prepared.
+    #[inline]
+    pub fn first_unmarked(&mut self, row: usize, from: u32) -> u32 {
+        let Self { skips, marks, table, range_index, .. } = self;
+        match range_index {
+            Some(index) => index.seek_skipping(row, from, |position| {
+                skips.first_unmarked(position, |at| marks.contains(index.row(at)), |at| at + 1)
+            }),
+            None => skips.first_unmarked(from, |at| marks.contains(at), |at| table.following(row, at)),
+        }
+    }
+
     /// The build row of a match.
     #[inline]
     pub fn build_row(&self, found: u32) -> u32 {

@@ -17,7 +17,7 @@ use crate::pg::node::Relids;
 use orochi_encoding::Selection;
 use orochi_kernels::aggregate::{Equality, Key, OutOfMemory};
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS, Values};
-use orochi_kernels::join::{Marks, RangeIndex, Stored, Table};
+use orochi_kernels::join::{Marks, RangeIndex, Skips, Stored, Table};
 use std::rc::Rc;
 
 /// One input, with its key expressions.
@@ -61,6 +61,8 @@ pub struct State {
     pub program: Program,
     /// The join quals other than the keys.
     pub residual: Vec<Root>,
+    /// They may be evaluated beyond a probe row's first match.
+    pub may_look_ahead: bool,
     /// The filter on the join's output.
     pub filters: Vec<Root>,
     pub output: Vec<Root>,
@@ -79,6 +81,10 @@ pub struct State {
     pub columns: Rc<Vec<Stored>>,
     /// Their match flags.
     pub marks: Marks,
+    /// Leads a semi or anti join past the rows that are flagged.
+    pub skips: Skips,
+    /// The probe rows that have been read since the flags were cleared.
+    pub probed_rows: usize,
     /// The current probe batch.
     pub probing: Option<Probing>,
     /// The batch that is being returned row by row.
@@ -92,6 +98,8 @@ pub struct State {
     pub reported_bytes: usize,
     /// Rows removed by [`Self::filters`], for EXPLAIN.
     pub removed: usize,
+    /// Pairs whose keys have matched in a semi or anti join, for EXPLAIN.
+    pub visited_pairs: usize,
     /// Most bytes that the build side had.
     pub peak: usize,
     /// Most rows that the table had.
@@ -113,7 +121,24 @@ impl State {
         self.range_index = None;
         let kinds = self.build.source.kinds.iter().map(|kind| Stored::new(kind.unwrap_or(Kind::Truth)));
         self.columns = Rc::new(kinds.collect());
-        self.marks = Marks::default();
+        self.clear_marks();
+    }
+
+    /// No row of the table has matched.
+    pub fn clear_marks(&mut self) {
+        self.marks = Marks::none(if self.shape.join_kind.marks() { self.table.len() } else { 0 });
+        self.skips = Skips::default();
+        self.probed_rows = 0;
+    }
+
+    /// Whether it is a semi or anti join that returns build rows.
+    pub fn only_marks(&self) -> bool {
+        self.shape.join_kind.marks() && !self.shape.join_kind.emits_pairs()
+    }
+
+    /// Whether such a join can match some rows of a key and not others.
+    pub fn needs_skips(&self) -> bool {
+        self.only_marks() && !(self.residual.is_empty() && self.ranges.is_empty())
     }
 
     /// The columns of the table, to be changed.
@@ -152,7 +177,7 @@ impl State {
             self.clear_build();
             self.phase = Phase::Build;
         } else {
-            self.marks = Marks::none(self.table.len());
+            self.clear_marks();
             self.phase = self.first_phase();
         }
     }

@@ -7,6 +7,7 @@ mod marks;
 mod offset_cache;
 mod range_index;
 mod shared_build;
+mod skips;
 mod stored;
 mod table;
 
@@ -16,5 +17,6 @@ pub use marks::Marks;
 pub(crate) use offset_cache::OffsetCache;
 pub use range_index::{Limit, RangeIndex};
 pub use shared_build::{AssemblyError, SharedBuild, describe};
+pub use skips::Skips;
 pub use stored::Stored;
 pub use table::{NONE, Table};

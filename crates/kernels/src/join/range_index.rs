@@ -127,6 +127,21 @@ impl RangeIndex {
             .map_or(NONE, |at| at as u32)
     }
 
+    /// Like [`Self::seek`], but passes over the positions that `skip` does. It returns the first one from its argument on that is of interest.
+    #[inline]
+    pub fn seek_skipping(&self, row: usize, from: u32, mut skip: impl FnMut(u32) -> u32) -> u32 {
+        let (range, min_end) = &self.candidates[row];
+        let mut at = from.max(range.start as u32);
+        while (at as usize) < range.end {
+            at = skip(at);
+            if (at as usize) < range.end && self.sorted[at as usize].end >= *min_end {
+                return at;
+            }
+            at += 1;
+        }
+        NONE
+    }
+
     /// The build row at a position. [`NONE`] maps to itself.
     #[inline]
     pub fn row(&self, position: u32) -> u32 {

@@ -12,6 +12,30 @@ pub fn is_infallible(node: NodeRef) -> bool {
     if can_fail(node) { is_folded(node) } else { !node.any_child(&mut |child| !is_infallible(child)) }
 }
 
+/// Like [`is_infallible`], but disregards the overflow of sums and differences.
+pub fn fails_only_by_overflow(node: NodeRef) -> bool {
+    let is_additive = |function: Oid| {
+        is_time_shift(function)
+            || matches!(
+                function.to_u32(),
+                pg_sys::F_INT4PL
+                    | pg_sys::F_INT4MI
+                    | pg_sys::F_INT8PL
+                    | pg_sys::F_INT8MI
+                    | pg_sys::F_INT84PL
+                    | pg_sys::F_INT84MI
+                    | pg_sys::F_FLOAT8PL
+                    | pg_sys::F_FLOAT8MI
+                    | pg_sys::F_DATE_MI
+                    | pg_sys::F_TIMESTAMP_MI
+                    | pg_sys::F_TIMESTAMPTZ_MI
+            )
+    };
+    !node.contains(&mut |part| {
+        !part.called_function().is_some_and(|(function, _)| is_additive(function)) && can_fail(part)
+    })
+}
+
 /// The planner evaluates such an expression, whichever rows there are.
 fn is_folded(node: NodeRef) -> bool {
     let has_others = node.contains(&mut |part| {
