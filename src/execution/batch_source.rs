@@ -14,7 +14,12 @@ use crate::pg::pg_sys::Plan;
 use orochi_encoding::{Physical, Selection};
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
 use orochi_kernels::page_faults;
+use std::ffi::CStr;
 use std::rc::Rc;
+
+/// The names of the nodes that scan a heap, without and with a columnstore index.
+pub const HEAP_SCAN: &CStr = c"HeapScan";
+pub const COLUMNSTORE_SCAN: &CStr = c"ColumnstoreScan";
 
 /// Bytes of collected rows beyond which a batch is not filled up.
 const MAX_BATCH_BYTES: usize = 4 << 20;
@@ -122,7 +127,7 @@ impl Source {
             self.ended = batch.is_none();
             Ok(batch)
         } else if let Some(scan) = subquery_scan::Passthrough::of(self.node) {
-            scan.next(&mut self.part)
+            scan.next(&mut self.part, &self.toasted)
         } else if let Some(node) = VectorNode::producing(self.node) {
             node.next(wanted)
         } else {
@@ -161,13 +166,19 @@ impl Source {
     }
 }
 
-/// Whether a plan has a leaf of PostgreSQL. The batches of custom scans have no TOAST pointers.
+/// Whether a plan has a leaf of PostgreSQL or a scan of a heap. The batches of other custom scans have no TOAST pointers.
 pub fn reads_rows(plan: Ref<Plan>) -> bool {
     stack::check_depth();
     let mut children = plan.children().peekable();
     match children.peek() {
         Some(_) => children.any(reads_rows),
-        None => !matches!(plan.view(), PlanView::CustomScan(_)),
+        None => match plan.view() {
+            // SAFETY: the methods of a custom scan are static, and have a terminated name.
+            PlanView::CustomScan(scan) => {
+                [HEAP_SCAN, COLUMNSTORE_SCAN].contains(&unsafe { CStr::from_ptr((*scan.methods).CustomName) })
+            }
+            _ => true,
+        },
     }
 }
 

@@ -7,6 +7,7 @@ use super::contexts::Contexts;
 use super::cte_spool;
 use super::expression::{Compiler, Program, Root, kind_of};
 use super::node_map::NodeMap;
+use super::toast_columns::{Parent, contents_of, evaluated};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{ExecNode, Slot, SlotKind};
 use crate::pg::node::{NodeList, NodeRef, PathView, PlanView, Ref, field, items, nodes};
@@ -35,6 +36,8 @@ struct Projection {
     overflow: Option<Batch>,
     /// Holds the inputs of the expressions that PostgreSQL evaluates.
     slot: Slot,
+    /// The input columns that must arrive detoasted. Set for the first batch.
+    is_read: Option<Vec<bool>>,
 }
 
 type Compiled = Rc<RefCell<Projection>>;
@@ -103,20 +106,33 @@ impl Passthrough {
             let mut compiler = Compiler::new(self.relation, self.input_kinds(), self.node, slot);
             let (conditions, outputs) =
                 (compiler.add_all(nodes!(plan.qual).iter())?, compiler.add_all(self.outputs())?);
-            let projection = Projection { program: compiler.finish(), conditions, outputs, overflow: None, slot };
+            let projection =
+                Projection { program: compiler.finish(), conditions, outputs, overflow: None, slot, is_read: None };
             Ok(NodeMap::insert(&PROJECTIONS, self.node, projection))
         })
     }
 
-    /// The next batch. `source` keeps the child's reader between the calls of one scan.
-    pub fn next(&self, source: &mut Option<Box<Source>>) -> Result<Option<Batch>, OrochiError> {
+    /// The next batch. `source` keeps the child's reader between the calls of one scan. The `toasted` outputs may stay so.
+    pub fn next(&self, source: &mut Option<Box<Source>>, toasted: &[bool]) -> Result<Option<Batch>, OrochiError> {
         let projection = self.compiled().map_or_else(|| self.compile(), Ok)?;
-        let Projection { program, conditions, outputs, overflow, slot } = &mut *projection.borrow_mut();
+        let Projection { program, conditions, outputs, overflow, slot, is_read } = &mut *projection.borrow_mut();
         let source = source.get_or_insert_with(|| {
             program.restart();
             *overflow = None;
-            let open = if self.is_cte() { Source::of_cte } else { Source::of_child };
-            Box::new(open(self.child, self.input_kinds()))
+            if self.is_cte() {
+                return Box::new(Source::of_cte(self.child, self.input_kinds()));
+            }
+            let mut source = Box::new(Source::of_child(self.child, self.input_kinds()));
+            let parent = Parent::Batches(toasted);
+            let is_first_scan = is_read.is_none();
+            let is_read =
+                is_read.get_or_insert_with(|| contents_of(source.kinds.len(), evaluated(self.node.plan(), parent)));
+            let inputs = source.allow_toasted(|column| !is_read[column]);
+            if is_first_scan {
+                program.expect_toasted(inputs);
+                program.pass_on_toasted(outputs, toasted);
+            }
+            source
         });
         let produce = || loop {
             program.release_batch();

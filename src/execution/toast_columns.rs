@@ -1,7 +1,8 @@
-//! Finds the columns of `custom_scan_tlist` whose content a node needs. The others can stay TOASTed.
+//! Finds the input columns whose content a node needs. The others can stay TOASTed.
 
-use crate::pg::executor::CustomNode;
-use crate::pg::node::{NodeRef, View, child, nodes};
+use super::expression::partly_read_columns;
+use crate::pg::node::{NodeRef, Ref, nodes};
+use crate::pg::pg_sys::Plan;
 
 /// How the parent reads a node.
 #[derive(Clone, Copy)]
@@ -13,25 +14,23 @@ pub enum Parent<'a> {
 }
 
 impl Parent<'_> {
-    pub fn allows_toasted(self, output: usize) -> bool {
+    fn allows_toasted(self, output: usize) -> bool {
         matches!(self, Self::Batches(allowed) if allowed.get(output) == Some(&true))
     }
 }
 
-/// The columns that the node's filter, its vectorized target list or its parent reads.
-pub fn read_columns(node: CustomNode, parent: Parent) -> Vec<bool> {
-    let plan = node.base().plan();
+/// The expressions of a plan's filter and vectorized target list, except for the columns that it passes on as they are.
+pub fn evaluated(plan: Ref<Plan>, parent: Parent) -> Vec<NodeRef> {
     let computed = nodes!(plan.targetlist).values().enumerate().filter_map(|(output, target)| {
         let is_passed_on = matches!(parent, Parent::Rows) || parent.allows_toasted(output) && target.as_var().is_some();
         (!is_passed_on).then_some(target)
     });
-    columns_of(node, computed.chain(nodes!(plan.qual).iter()))
+    computed.chain(nodes!(plan.qual).iter()).collect()
 }
 
-/// The columns that some of the node's expressions refer to.
-pub fn columns_of(node: CustomNode, expressions: impl Iterator<Item = NodeRef>) -> Vec<bool> {
-    let scan = node.plan();
-    let mut is_used = vec![false; nodes!(scan.custom_scan_tlist).len()];
+/// Which of a node's `count` input columns some of its expressions refer to.
+pub fn columns_of(count: usize, expressions: impl IntoIterator<Item = NodeRef>) -> Vec<bool> {
+    let mut is_used = vec![false; count];
     for expression in expressions {
         expression.walk(|part| {
             if let Some(flag) = part.as_var().and_then(|var| is_used.get_mut(usize::try_from(var.varattno - 1).ok()?)) {
@@ -42,15 +41,21 @@ pub fn columns_of(node: CustomNode, expressions: impl Iterator<Item = NodeRef>) 
     is_used
 }
 
-/// The same without the columns that are only tested for NULL.
-pub fn contents_of(node: CustomNode, expressions: impl Iterator<Item = NodeRef>) -> Vec<bool> {
-    let (mut pending, mut columns) = (Vec::from_iter(expressions), Vec::new());
-    while let Some(expression) = pending.pop() {
-        match expression.view() {
-            View::NullTest(test) if !test.argisrow && child!(test.arg).and_then(NodeRef::as_var).is_some() => {}
-            View::Var(_) => columns.push(expression),
-            _ => expression.for_each_child(|child| pending.push(child)),
-        }
+/// The same without the columns that are only read in part, such as by a test for NULL or for their length.
+pub fn contents_of(count: usize, expressions: impl IntoIterator<Item = NodeRef>) -> Vec<bool> {
+    let mut partly_read = Vec::new();
+    let mut columns = Vec::new();
+    for expression in expressions {
+        // A parent is visited before its operands.
+        expression.walk(|node| {
+            if node.as_var().is_none() {
+                partly_read.extend(partly_read_columns(node));
+            } else if let Some(position) = partly_read.iter().position(|column| node.is(*column)) {
+                partly_read.swap_remove(position);
+            } else {
+                columns.push(node);
+            }
+        });
     }
-    columns_of(node, columns.into_iter())
+    columns_of(count, columns)
 }

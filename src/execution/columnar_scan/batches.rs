@@ -62,11 +62,16 @@ impl Batches {
         let native =
             state.predicates.iter().map(|predicate| !predicate.is_on_field() && is_native_comparison(predicate.clause));
         state.filter.0.borrow_mut().leave_to_batches(native.collect());
-        let output = compiler.add_all(nodes!(plan.targetlist).values())?;
+        let mut output = compiler.add_all(nodes!(plan.targetlist).values())?;
         let pruner = nearest.map(|(call, search)| Pruner::new(call, search, &mut compiler)).transpose()?;
         let placeholder = Rc::new(Column::null(Kind::Truth));
+        let mut program = compiler.finish();
+        if state.scan.reads_heap() {
+            program.expect_toasted(&Vec::from_iter(kinds.iter().map(|kind| kind.is_some_and(source::keeps_toasted))));
+            program.pass_on_toasted(&mut output, &state.toasted_outputs);
+        }
         Ok(Self {
-            program: compiler.finish(),
+            program,
             conditions,
             output,
             kinds: kinds.into(),

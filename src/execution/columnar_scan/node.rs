@@ -19,6 +19,7 @@ use crate::columnar::store::slot::ColumnarSlot;
 use crate::columnar::stripe::columns::is_jsonb;
 use crate::columnstore::scan::HeapScan;
 use crate::execution::batch_node::{Batch, BatchNode, Producer, state_of};
+use crate::execution::batch_source::{COLUMNSTORE_SCAN, HEAP_SCAN};
 use crate::execution::callbacks::{self, Callbacks};
 use crate::execution::custom_node::{self, Methods};
 use crate::execution::expression::json_access::used_fields;
@@ -46,9 +47,9 @@ custom_node::named_node!(c"ColumnarScan", State, &BATCH_NODE);
 
 /// The node's names for a heap, without and with a columnstore index.
 pub static HEAP_METHODS: Methods<CustomScanMethods> =
-    Methods(CustomScanMethods { CustomName: c"HeapScan".as_ptr(), CreateCustomScanState: Some(create) });
+    Methods(CustomScanMethods { CustomName: HEAP_SCAN.as_ptr(), CreateCustomScanState: Some(create) });
 pub static INDEX_METHODS: Methods<CustomScanMethods> =
-    Methods(CustomScanMethods { CustomName: c"ColumnstoreScan".as_ptr(), CreateCustomScanState: Some(create) });
+    Methods(CustomScanMethods { CustomName: COLUMNSTORE_SCAN.as_ptr(), CreateCustomScanState: Some(create) });
 
 /// Registers all of the node's names. Once, in `_PG_init`.
 pub fn register_all() {
@@ -231,6 +232,8 @@ pub struct State {
     positions: Option<Box<[Option<u16>]>>,
     /// Compiled when the first batch is requested.
     pub batches: Option<Batches>,
+    /// The output columns that may stay TOASTed.
+    pub toasted_outputs: Vec<bool>,
     /// Set by a parent aggregation that ignores duplicates.
     pub collapser: Option<Box<RunCollapser>>,
     /// Keys of joins above, which batches are narrowed down by.
@@ -267,6 +270,7 @@ impl State {
             awaited: Cell::new(0),
             finished: false,
             batches: None,
+            toasted_outputs: Vec::new(),
             collapser: None,
             runtime_filters: Vec::new(),
             filtered_out: 0,
@@ -426,6 +430,10 @@ impl Callbacks for State {
 impl Producer for State {
     fn next_batch(&mut self, _: CustomNode, wanted: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
         batches::next(self, wanted)
+    }
+
+    fn allow_toasted(&mut self, _: CustomNode, columns: &[bool]) {
+        self.toasted_outputs = columns.to_vec();
     }
 
     fn complete(

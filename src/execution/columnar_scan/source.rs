@@ -11,7 +11,7 @@ use crate::execution::expression::Gatherer;
 use crate::pg::error::OrochiError;
 use crate::pg::executor::Descriptor;
 use crate::pg::pg_sys::TableScanDesc;
-use orochi_encoding::{Selection, Vector};
+use orochi_encoding::{Physical, Selection, Vector};
 use orochi_kernels::batch::{Column, Kind, Values};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -50,7 +50,12 @@ impl Source {
     }
 }
 
-/// A column of a batch of heap rows, without TOAST pointers. The values of unselected rows are unspecified.
+/// Whether [`heap_column`] leaves the values of a kind TOASTed. Numerics are converted.
+pub fn keeps_toasted(kind: Kind) -> bool {
+    matches!(kind, Kind::Bytes(Physical::Varlena { .. }))
+}
+
+/// A column of a batch of heap rows. The values of unselected rows are unspecified.
 pub fn heap_column(
     rows: &mut HeapRows,
     descriptor: Descriptor,
@@ -65,6 +70,7 @@ pub fn heap_column(
         return Ok(Column { values: Values::Words(words.into()), nulls: Selection::none(), same: false });
     }
     let mut gatherer = Gatherer::with_capacity(kind, rows.tuples().len());
+    gatherer.keeps_toasted = keeps_toasted(kind);
     let mut missing = None;
     for row in selected.iter() {
         gatherer.pad(row);

@@ -109,6 +109,8 @@ impl Compiler {
         let mut node = self.push(op, kind);
         if let Some(access) = self.json_access(expression) {
             node = self.field_read(expression, access, kind, node)?;
+        } else {
+            node = self.partial_read(expression, kind, node);
         }
         self.expressions.entry(fingerprint).or_default().push((expression, node));
         Ok(node)

@@ -21,6 +21,7 @@ mod kernels;
 mod logic;
 mod membership;
 mod native;
+mod partial_read;
 pub(super) mod plain;
 mod random;
 mod result_cache;
@@ -42,6 +43,8 @@ use membership::Membership;
 use native::{CompareAs, Native};
 use orochi_encoding::Selection;
 use orochi_kernels::batch::{Column, Kind, MAX_ROWS};
+use partial_read::PartialRead;
+pub use partial_read::{partly_read_columns, returned_columns};
 pub use plain::plain;
 pub use random::needs_row_order;
 pub use rewrite::substitute;
@@ -91,6 +94,7 @@ enum Op {
     Input(usize),
     /// An input that may be TOASTed.
     Detoast(usize),
+    PartialRead(Box<PartialRead>),
     Field(Box<FieldRead>),
     /// The same for all rows of a scan.
     Same(RowByRow),
@@ -301,6 +305,7 @@ impl Program {
         Ok(match op {
             Op::Input(number) => input.column(*number)?,
             Op::Detoast(number) => toast::detoast(input.column(*number)?, rows, input.len())?,
+            Op::PartialRead(read) => self.read_partly(read, kind, rows, input)?,
             Op::Field(read) => self.field(read, kind, rows, input)?,
             Op::Same(expression) => Rc::new(expression.same(kind)?),
             Op::Call(call, arguments) => {

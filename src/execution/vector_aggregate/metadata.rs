@@ -3,6 +3,7 @@
 use super::aggregates::Aggregates;
 use super::functions::{Method, arguments};
 use super::plan::Mode;
+use super::planning::counted_value;
 use super::shape::Shape;
 use super::state::{State, aggregate_error};
 use crate::columnar::stripe::columns;
@@ -85,8 +86,12 @@ pub fn needs(
         return None;
     }
     let Shape { calls, .. } = Shape::decode(nodes!(plan.custom_private))?;
-    let sources = calls.iter().map(|[argument, _]| source(nodes!(plan.custom_exprs).get((*argument)?)?));
-    summaries(aggregates.kernels.iter().map(|kernel| kernel.function()).zip(sources))
+    let column = |function: Function, position: Option<usize>| {
+        let argument = nodes!(plan.custom_exprs).get(position?)?;
+        source(counted_value(argument).filter(|_| function == Function::Count).unwrap_or(argument))
+    };
+    let functions = aggregates.kernels.iter().map(|kernel| kernel.function());
+    summaries(functions.zip(&calls).map(|(function, [argument, _])| (function, column(function, *argument))))
 }
 
 /// Makes the scans below summarize stripes instead of reading them, where that suffices for all aggregates.

@@ -124,7 +124,7 @@ impl State {
             let mut source = Source::new(self.child, self.kinds[..self.child_columns].to_vec(), self.batches);
             if self.mode != Mode::Final {
                 let plan = node.plan();
-                let is_read = contents_of(node, nodes!(plan.custom_exprs).iter());
+                let is_read = contents_of(self.kinds.len(), nodes!(plan.custom_exprs).iter());
                 self.inputs
                     .program
                     .expect_toasted(source.allow_toasted(|column| !is_read[column] && !self.keys.contains(&column)));

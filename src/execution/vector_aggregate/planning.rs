@@ -16,6 +16,7 @@ use crate::execution::batch_source::reads_rows;
 use crate::execution::custom_path::{
     BatchPath, BatchPathRef, PathType, Payload, PlanSource, child_columns, set_scan_columns,
 };
+use crate::execution::expression::returned_columns;
 use crate::execution::settings;
 use crate::pg::catalog::{BuiltinType, types};
 use crate::pg::error::{OrRaise, OrochiError};
@@ -471,10 +472,20 @@ fn counted_presence(scan: Ref<CustomScan>, call: Ref<pg_sys::Aggref>) -> Option<
     scan.child(0).filter(|child| reads_rows(*child))?;
     let is_plain =
         call.aggfnoid.to_u32() == pg_sys::F_COUNT_ANY && call.aggdistinct.is_null() && call.aggorder.is_null();
-    let column = arguments(call).first()?.as_var().filter(|var| is_plain && !types::is_row(var.vartype))?;
-    // Numerics are small, and stripe metadata can supply their count together with their bounds.
-    (types::TypeLayout::of(column.vartype).len == -1 && !BuiltinType::Numeric.is(column.vartype))
-        .then(|| vec![construct::or([construct::is_not_null(column.node()), build::null(BuiltinType::Bool.oid())])])
+    let value = arguments(call).first().copied().filter(|value| is_plain && !returned_columns(*value).is_empty())?;
+    let type_oid = value.result_type();
+    // Numerics are small.
+    (types::TypeLayout::of(type_oid).len == -1 && !types::is_row(type_oid) && !BuiltinType::Numeric.is(type_oid))
+        .then(|| vec![construct::or([construct::is_not_null(value), build::null(BuiltinType::Bool.oid())])])
+}
+
+/// The value behind an argument from [`counted_presence`].
+pub(super) fn counted_value(argument: NodeRef) -> Option<NodeRef> {
+    let either = argument.as_bool_expr().filter(|either| either.is_or())?;
+    let [test, otherwise] = nodes!(either.args).pair()?;
+    otherwise.as_const().filter(|constant| constant.constisnull)?;
+    let test = test.cast::<pg_sys::NullTest>().filter(|test| !test.tests_for_null() && !test.argisrow)?;
+    child!(test.arg)
 }
 
 /// Whether GROUP BY or DISTINCT compares all keys with their default equality.

@@ -4,7 +4,7 @@
 //! more rows than that side has: each value is then fetched once, and not for each batch that repeats it.
 
 use super::state::State;
-use crate::execution::toast_columns::{Parent, columns_of, read_columns};
+use crate::execution::toast_columns::{Parent, columns_of, contents_of, evaluated};
 use crate::pg::executor::CustomNode;
 use crate::pg::node::nodes;
 
@@ -15,7 +15,8 @@ impl State {
             return;
         }
         let (scan, plan) = (node.plan(), node.base().plan());
-        let (is_compared, is_read) = (columns_of(node, nodes!(scan.custom_exprs).iter()), read_columns(node, parent));
+        let is_compared = columns_of(self.kinds.len(), nodes!(scan.custom_exprs).iter());
+        let is_read = contents_of(self.kinds.len(), evaluated(plan, parent));
         let mut toasted = Vec::with_capacity(self.kinds.len());
         for side in [&mut self.probe, &mut self.build] {
             let is_lazy = matches!(parent, Parent::Rows) || plan.plan_rows < side.source.node.plan().plan_rows;
@@ -27,8 +28,8 @@ impl State {
         }
         toasted.resize(self.kinds.len(), false);
         self.program.expect_toasted(&toasted);
-        for (_, root) in self.output.iter_mut().enumerate().filter(|(output, _)| parent.allows_toasted(*output)) {
-            *root = self.program.without_detoasting(*root);
+        if let Parent::Batches(is_allowed) = parent {
+            self.program.pass_on_toasted(&mut self.output, is_allowed);
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::execution::contexts::Contexts;
 use crate::execution::custom_path::scan_columns;
 use crate::execution::expression::Compiler;
 use crate::execution::shared_state::{ParallelAware, SharedState};
-use crate::execution::toast_columns::{Parent, read_columns};
+use crate::execution::toast_columns::{Parent, columns_of, evaluated};
 use crate::execution::{custom_node, explain_fallback};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::{CustomNode, ExecFlags, NodeExplain};
@@ -88,7 +88,7 @@ impl State {
 
     fn plan_detoasting(&mut self, node: CustomNode, parent: Parent) {
         if !std::mem::replace(&mut self.has_planned_detoasting, true) {
-            self.operator.plan_detoasting(&read_columns(node, parent));
+            self.operator.plan_detoasting(&columns_of(self.kinds.len(), evaluated(node.base().plan(), parent)));
         }
     }
 
