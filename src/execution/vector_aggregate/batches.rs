@@ -28,6 +28,8 @@ pub struct Output {
 struct Groups {
     range: Range<usize>,
     columns: Vec<Option<Rc<Column>>>,
+    /// The groups that have passed HAVING, but whose output did not fit into the batch.
+    deferred: Option<Selection>,
 }
 
 impl Output {
@@ -55,29 +57,46 @@ impl Output {
         self.last = Groups::default();
     }
 
-    /// The selected groups that pass HAVING, with only the wanted columns.
-    pub fn next(
+    /// Starts a range of groups, and returns the selected ones that pass HAVING.
+    pub fn begin(
         &mut self,
         state: &mut State,
         range: Range<usize>,
         mut rows: Selection,
-        wanted: &dyn Fn(usize) -> bool,
-    ) -> Result<Batch, OrochiError> {
+    ) -> Result<Selection, OrochiError> {
         self.program.release_batch();
-        self.last = Groups { range, columns: vec![None; state.kinds.len()] };
+        self.last = Groups { range, columns: vec![None; state.kinds.len()], deferred: None };
         let mut input = GroupInput { state, groups: &mut self.last, rows };
         for condition in &self.having {
             self.program.filter(*condition, &mut rows, &mut input)?;
             input.rows = rows;
         }
+        Ok(rows)
+    }
+
+    /// The groups of the current range that are yet to be returned.
+    pub fn take_deferred(&mut self) -> Option<Selection> {
+        self.last.deferred.take().inspect(|_| self.program.release_batch())
+    }
+
+    /// The wanted columns of as many of these groups as fit into a batch.
+    pub fn project(
+        &mut self,
+        state: &mut State,
+        all: Selection,
+        wanted: &dyn Fn(usize) -> bool,
+    ) -> Result<Batch, OrochiError> {
+        let mut rows = all;
+        let mut input = GroupInput { state, groups: &mut self.last, rows };
         let mut columns = Vec::with_capacity(self.columns.len());
         let placeholder = Rc::new(Column::null(Kind::Truth));
         for (number, root) in self.columns.iter().enumerate() {
-            columns.push(match wanted(number) && !rows.is_empty() {
-                true => self.program.evaluate(*root, &rows, &mut input)?,
+            columns.push(match wanted(number) {
+                true => self.program.evaluate_prefix(*root, &mut rows, &mut input)?,
                 false => placeholder.clone(),
             });
         }
+        self.last.deferred = (rows != all).then(|| all.and_not(&rows));
         Ok(Batch { rows, len: self.last.range.len(), columns })
     }
 
@@ -89,7 +108,9 @@ impl Output {
         rows: &Selection,
         is_present: &dyn Fn(usize) -> bool,
     ) -> Result<(), OrochiError> {
-        let mut input = GroupInput { state, groups: &mut self.last, rows: *rows };
+        // Each aggregate is finalized once for the range.
+        let needed = self.last.deferred.map_or(*rows, |deferred| deferred.or(rows));
+        let mut input = GroupInput { state, groups: &mut self.last, rows: needed };
         for (number, (column, root)) in batch.columns.iter_mut().zip(&self.columns).enumerate() {
             if !is_present(number) {
                 *column = self.program.evaluate(*root, rows, &mut input)?;

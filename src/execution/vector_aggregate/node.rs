@@ -67,12 +67,16 @@ impl Producer for State {
     }
 
     fn next_batch(&mut self, node: CustomNode, wanted: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
+        if let Some(rows) = self.output.as_mut().and_then(|output| output.take_deferred()) {
+            self.resources.contexts.reset_batch();
+            return self.with_output(|output, state| output.project(state, rows, wanted)).map(Some);
+        }
         while let Some((groups, rows)) = self.fetch_groups(node)? {
             self.resources.contexts.reset_batch();
-            let batch = self.with_output(|output, state| output.next(state, groups, rows, wanted))?;
-            node.base().count_filtered(rows.count() - batch.rows.count());
-            if !batch.rows.is_empty() {
-                return Ok(Some(batch));
+            let passing = self.with_output(|output, state| output.begin(state, groups, rows))?;
+            node.base().count_filtered(rows.count() - passing.count());
+            if !passing.is_empty() {
+                return self.with_output(|output, state| output.project(state, passing, wanted)).map(Some);
             }
         }
         Ok(None)

@@ -2,7 +2,7 @@
 
 use super::function::{Calls, SetFunction};
 use crate::execution::batch_bytes::{self, MAX_BYTES};
-use crate::execution::batch_node::Batch;
+use crate::execution::batch_node::{Batch, Columns};
 use crate::execution::batch_path::can_project;
 use crate::execution::batch_source::Source;
 use crate::execution::contexts::Contexts;
@@ -53,13 +53,17 @@ pub struct State {
     function: SetFunction,
     /// A null column for each of the function's.
     nulls: Vec<Rc<Column>>,
-    program: Program,
+    /// Runs once for all results of its rows, and so keeps its own estimate of how many rows fit into a batch.
+    argument_program: Program,
     arguments: Vec<Root>,
+    program: Program,
     join_quals: Vec<Root>,
     filters: Vec<Root>,
     output: Vec<Root>,
     /// The columns that the filters and the output use.
     wanted: Vec<usize>,
+    /// Input rows whose arguments did not fit into the current batch.
+    unread: Option<Batch>,
     current: Option<Current>,
     /// Rows that did not fit into the previous output batch.
     overflow: Option<(Expanded, Selection)>,
@@ -84,6 +88,7 @@ impl State {
         if !can_project(NodeList::of(targets.clone())) {
             targets.clear();
         }
+        let mut argument_compiler = Compiler::for_node(node, kinds.clone());
         let mut compiler = Compiler::for_node(node, kinds.clone());
         let mut compile = |expressions: &[NodeRef]| compiler.add_all(expressions.iter().copied());
         Ok(Self {
@@ -93,12 +98,14 @@ impl State {
             nulls: results.iter().map(|kind| Rc::new(Column::null(*kind))).collect(),
             // SAFETY: the plan lists the call's fields in the order of the last columns of `custom_scan_tlist`.
             function: unsafe { SetFunction::new(call, fields.iter().copied().zip(results).collect(), node.executor()) },
-            arguments: compile(&children!(call.args))?,
+            arguments: argument_compiler.add_all(children!(call.args))?,
+            argument_program: argument_compiler.finish(),
             join_quals: compile(join_quals)?,
             filters: compile(&children!(scan.scan.plan.qual))?,
             output: compile(&targets)?,
             program: compiler.finish(),
             wanted: used_columns(scan),
+            unread: None,
             current: None,
             overflow: None,
             slot_rows: Selection::none(),
@@ -109,35 +116,22 @@ impl State {
     pub fn restart(&mut self) {
         self.function.restart();
         self.source.restart();
+        self.argument_program.restart();
         self.program.restart();
+        self.unread = None;
         (self.current, self.overflow, self.slot_rows) = (None, None, Selection::none());
     }
 
-    /// Applies conditions to the rows, then evaluates expressions unless no row is left.
-    fn evaluate(
-        &mut self,
-        roots: fn(&Self) -> [&[Root]; 2],
-        rows: &mut Selection,
-        input: &mut Expanded,
-    ) -> Result<Vec<Rc<Column>>, OrochiError> {
-        let [conditions, expressions] = roots(self).map(<[Root]>::to_vec);
-        let columns = self.contexts.in_batch(|| {
-            conditions.into_iter().try_for_each(|condition| self.program.filter(condition, rows, input))?;
-            expressions
-                .into_iter()
-                .filter(|_| !rows.is_empty())
-                .map(|root| self.program.evaluate(root, rows, input))
-                .collect()
-        });
-        self.program.release_batch();
-        columns
-    }
-
+    /// Evaluates the arguments for as many input rows as fit into a batch.
     fn read(&mut self) -> Result<Option<Current>, OrochiError> {
-        let Some(input) = self.source.next_coalesced()?.map(Rc::new) else { return Ok(None) };
-        let mut rows = input.rows;
-        let arguments =
-            self.evaluate(|state| [&[], &state.arguments], &mut rows, &mut self.unexpanded(input.clone()))?;
+        let next = if self.unread.is_some() { self.unread.take() } else { self.source.next_coalesced()? };
+        let Some(Batch { mut rows, len, columns }) = next else { return Ok(None) };
+        let mut input = Columns(&columns, len);
+        let (arguments, rest) =
+            self.contexts.in_batch(|| self.argument_program.project(&self.arguments, &mut rows, &mut input))?;
+        self.argument_program.release_batch();
+        self.unread = (!rest.is_empty()).then(|| Batch { rows: rest, len, columns: columns.clone() });
+        let input = Rc::new(Batch { rows, len, columns });
         if self.function.is_strict {
             rows = arguments.iter().fold(rows, |rows, argument| rows.and_not(&argument.null_rows()));
         }
@@ -171,7 +165,10 @@ impl State {
             let (sources, results) = self.function.next(&mut current.calls)?;
             let mut rows = Selection::first(sources.len());
             let mut expanded = Expanded { input: current.input.clone(), sources: Some(sources), results };
-            self.evaluate(|state| [&state.join_quals, &[]], &mut rows, &mut expanded)?;
+            self.contexts.in_batch(|| {
+                self.join_quals.iter().try_for_each(|qual| self.program.filter(*qual, &mut rows, &mut expanded))
+            })?;
+            self.program.release_batch();
             if let Some(sources) = expanded.sources.as_ref().filter(|_| self.is_left) {
                 rows.iter().for_each(|row| current.unmatched.remove(sources[row] as usize));
             }
@@ -192,7 +189,15 @@ impl State {
             let wide = wide.map(|number| expanded.column(*number)).collect::<Result<Vec<_>, _>>()?;
             let mut rows = batch_bytes::prefix(&wide, &all, MAX_BYTES);
             let (len, rest) = (expanded.len(), all.and_not(&rows));
-            let columns = self.evaluate(|state| [&state.filters, &state.output], &mut rows, &mut expanded)?;
+            let (columns, deferred) = self.contexts.in_batch(|| {
+                self.filters.iter().try_for_each(|filter| self.program.filter(*filter, &mut rows, &mut expanded))?;
+                if rows.is_empty() {
+                    return Ok((Vec::new(), Selection::none()));
+                }
+                self.program.project(&self.output, &mut rows, &mut expanded)
+            })?;
+            self.program.release_batch();
+            let rest = rest.or(&deferred);
             self.overflow = (!rest.is_empty()).then_some((expanded, rest));
             if !rows.is_empty() {
                 return Ok(Some(Batch { rows, len, columns }));
