@@ -55,3 +55,21 @@ def test_privileges_and_timeouts(server, session):
     check_timeouts(session, "SELECT count(*) FROM v, generate_series(id, 1e15::int8) g WHERE g % 7 = 8", [{}])
     ok(session, "REVOKE EXECUTE ON FUNCTION unnest(anyarray) FROM PUBLIC")
     check_rights(server, session, ["SELECT count(*) FROM {}, unnest(ARRAY[k])"], is_vectorized)
+
+
+@pytest.mark.slow
+def test_large_arguments_take_little_memory(session):
+    """The arrays of one batch would take 400 MB."""
+    def peak_megabytes():
+        return int(ok(session, r"SELECT substring(pg_read_file('/proc/self/status') FROM 'VmHWM:\s*(\d+)')")[0][0]) >> 10
+
+    ok(session, "CREATE TABLE ids USING columnar AS SELECT g AS id FROM generate_series(1, 1000) g; ANALYZE ids")
+    array = "array_fill(md5(id::text) || repeat('x', 4000), ARRAY[100])"
+    before = peak_megabytes()
+    for source in (f"ids, unnest({array}) x", f"ids LEFT JOIN unnest({array}) x ON true",
+                   f"(SELECT {array} AS a FROM ids GROUP BY id OFFSET 0) g, unnest(a) x",
+                   "ids, unnest(string_to_array(repeat(id || repeat('x', 4000) || ',', 99), ',')) x"):
+        sql = f"SELECT count(x) FROM {source}"
+        assert is_vectorized(session, sql), sql
+        assert ok(session, sql) == [("100000",)]
+        assert peak_megabytes() < before + 100, sql
