@@ -251,7 +251,7 @@ impl Call {
         let plan = if map::is_absent() && native_plan::is_needed(self.query()) {
             self.plan_natively_first(is_simple)
         } else {
-            self.plan_cheapest_form(is_simple)
+            self.plan_cheapest_form(is_simple, std::ptr::null_mut())
         };
         note_scans(outer_has_scans);
         heap_planning::end_statement(outer_statement);
@@ -271,14 +271,15 @@ impl Call {
             if !reads_columnar_tables && !native_plan::may_be_improved(native, self.is_cursor()) {
                 return native;
             }
-            let own = Self { query: copy, ..self }.plan_cheapest_form(is_simple);
+            let rival = if reads_columnar_tables { std::ptr::null_mut() } else { native };
+            let own = Self { query: copy, ..self }.plan_cheapest_form(is_simple, rival);
             let is_better = reads_columnar_tables || native_plan::is_replaced_by(native, own, self.is_cursor());
             if is_better { own } else { native }
         }
     }
 
-    /// Compares the query with its forms that have decorrelated subqueries or inlined CTEs.
-    fn plan_cheapest_form(self, is_simple: bool) -> *mut PlannedStmt {
+    /// Compares the query with its forms that have decorrelated subqueries or inlined CTEs. `native` may be null.
+    fn plan_cheapest_form(self, is_simple: bool, native: *mut PlannedStmt) -> *mut PlannedStmt {
         let Self { query, text, options, parameters } = self;
         // SAFETY: the query is copied before planning consumes it.
         unsafe {
@@ -298,6 +299,7 @@ impl Call {
                     plan_alternative,
                     copy,
                     plan,
+                    native,
                     text,
                     options,
                     parameters,

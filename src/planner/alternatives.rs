@@ -174,21 +174,23 @@ impl Search {
 ///
 /// # Safety
 /// `query` must come from [`copy_if_any`], and `plan` from planning its original just now with the other arguments.
+/// `native` must be null, or its plan without Orochi's paths.
 #[pg_guard]
 pub unsafe extern "C-unwind" fn cheapest(
     planner: Planner,
     query: *mut Query,
     plan: *mut PlannedStmt,
+    native: *mut PlannedStmt,
     text: *const std::ffi::c_char,
     options: i32,
     parameters: ParamListInfo,
     may_aggregate_eagerly: bool,
 ) -> *mut PlannedStmt {
-    // SAFETY: both trees are well-formed, and only copies of the query are changed or planned.
-    let (query, original) = unsafe { (Ref::of(query), Ref::of(plan)) };
+    // SAFETY: the trees are well-formed, and only copies of the query are changed or planned.
+    let (query, original, native) = unsafe { (Ref::of(query), Ref::of(plan), Ref::new(native)) };
     let baseline = Rc::new(Baseline {
         reader: Reader::of(original, options),
-        finishes_first: early_stop::finishes_first(original),
+        finishes_first: early_stop::finishes_first(original) && native.is_none_or(early_stop::finishes_first),
         is_generic: parameters.is_null(),
         lookups: Lookups::of(original),
     });

@@ -6,17 +6,14 @@
 
 use super::early_stop::{is_blocking, skippable};
 use crate::columnar::am;
+use crate::execution::lookup_cost;
 use crate::pg::OpenRel;
 use crate::pg::catalog::RelKind;
 use crate::pg::catalog::equality::is_default_equality;
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeList, NodeRef, PlanView, Ref, SubLinkKind, costs, field, items, nodes};
+use crate::pg::node::{NodeList, NodeRef, PlanView, Ref, SubLinkKind, field, items, nodes};
 use crate::pg::pg_sys::{Join, Oid, Plan, PlannedStmt, RangeTblEntry, Scan, SubPlan};
 
-/// Fetching a cached heap row through an index, in units of `cpu_tuple_cost`.
-const HEAP_FETCH_COST: f64 = 5.0;
-/// The share of its estimate that a lookup in a columnar table costs at least.
-const COLUMNAR_FETCH_SHARE: f64 = 0.5;
 /// PostgreSQL's selectivities for an equality with a subquery, and at most for its other uses.
 const EQUALITY_SELECTIVITY: f64 = 0.005;
 const OTHER_SELECTIVITY: f64 = 0.5;
@@ -265,15 +262,15 @@ fn add_scan(
     let pages = f64::from(table.rel().physical_blocks());
     let mut column = None;
     if has_key || (is_ordered && may_stop) {
-        let rows = node.plan_rows.max(1.0);
+        let all_rows = node.plan_rows.max(1.0);
+        let rows = if may_stop { 1.0 } else { all_rows };
+        let planned = node.startup_cost + (node.total_cost - node.startup_cost) * rows / all_rows;
+        // Rows of stripes have to be decoded, whether or not their pages are cached.
         let is_columnar = am::is_columnar(table.rel());
-        let fetch = if is_columnar {
-            COLUMNAR_FETCH_SHARE * (node.total_cost - node.startup_cost) / rows
-        } else {
-            HEAP_FETCH_COST * costs::cpu_tuple_cost()
-        };
+        let cost =
+            if is_columnar { lookup_cost::of_adjacent_rows(planned) } else { lookup_cost::of_scan(planned, rows) };
         reads.searched_pages += pages;
-        reads.least_cost += loops * (descent_cost(node) + fetch * if may_stop { 1.0 } else { rows });
+        reads.least_cost += loops * cost;
         column = columns.iter().filter(|_| has_key).find_map(first_column);
     } else {
         reads.scanned_pages += pages;
@@ -283,14 +280,6 @@ fn add_scan(
         }
     }
     reads.tables.push(Table { oid: entry.relid, alias: entry.name(), column });
-}
-
-/// A bitmap scan's startup includes its index pages.
-fn descent_cost(scan: Ref<Plan>) -> f64 {
-    /// What PostgreSQL charges for descending a B-tree of three levels, in units of `cpu_operator_cost`.
-    const MAX_DESCENT: f64 = 170.0;
-
-    scan.startup_cost.min(MAX_DESCENT * costs::cpu_operator_cost())
 }
 
 fn first_column(expression: NodeRef) -> Option<i16> {
