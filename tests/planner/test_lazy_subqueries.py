@@ -1,6 +1,7 @@
 """A rewritten subquery neither fails nor does much work where PostgreSQL's lazy plan would not.
 
-The schema `plain` has heaps, which PostgreSQL plans alone. `indexed` has the same heaps with columnstore indexes, and `columnar` the same rows in columnar tables.
+The schema `plain` has heaps, which PostgreSQL plans alone. `indexed` has the same heaps with columnstore indexes,
+and `columnar` the same rows in columnar tables.
 """
 
 import socket
@@ -24,7 +25,8 @@ TABLES = {
 CITY = "(SELECT city FROM addresses WHERE owner = u.id)"
 COUNT = "(SELECT count(*) FROM visits WHERE owner = u.id)"
 #: Each fails only for late users.
-FALLIBLE = (CITY, f"100 / {COUNT}", "(SELECT 100 / count(*) FROM visits WHERE owner = u.id)", "(SELECT sum(100 / (owner - 700)) FROM visits WHERE owner = u.id)")
+FALLIBLE = (CITY, f"100 / {COUNT}", "(SELECT 100 / count(*) FROM visits WHERE owner = u.id)",
+            "(SELECT sum(100 / (owner - 700)) FROM visits WHERE owner = u.id)")
 KINDS = ("indexed", "columnar")
 
 
@@ -106,6 +108,8 @@ def test_rows_beyond_a_limit_raise_no_errors(session, kind):
         "SELECT * FROM (SELECT name, {} FROM users u) s ORDER BY name LIMIT 50",
         "WITH page AS (SELECT name, {} FROM users u ORDER BY name LIMIT 50) SELECT * FROM page ORDER BY name",
         "SELECT id, {} FROM users u GROUP BY id ORDER BY id LIMIT 100",
+        "SELECT min(id) FROM users u WHERE {} IS NOT NULL",
+        "SELECT * FROM (SELECT row_number() OVER (ORDER BY id) AS n, {} FROM users u) s WHERE n <= 100 ORDER BY n",
         "SELECT EXISTS (SELECT FROM (SELECT * FROM users ORDER BY id) u WHERE {} IS NOT NULL)",
     )
     statements = [form.format(value) for form in forms for value in FALLIBLE]

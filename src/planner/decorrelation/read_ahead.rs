@@ -10,7 +10,8 @@ use super::sublinks::becomes_join;
 use super::trees::{add_output, add_source, all_conditions, conditions, is_total, move_down};
 use crate::pg::compat;
 use crate::pg::node::construct::{from, table_ref};
-use crate::pg::node::{Nil, NodeList, NodeRef, Ref, SubLinkKind, child, copy_with, field, items, set};
+use crate::pg::node::infallible::name_of;
+use crate::pg::node::{Nil, NodeList, NodeRef, Ref, SubLinkKind, child, copy_with, field, items, nodes, set};
 use crate::pg::pg_sys::{Query, SubLink, TargetEntry};
 use crate::planner::early_stop::Reader;
 use crate::planner::nesting::body;
@@ -60,6 +61,19 @@ fn can_postpone(root: Ref<Query>, output: Ref<TargetEntry>) -> bool {
     root.is_select() && is_plain && !output.resjunk && output.ressortgroupref == 0
 }
 
+/// Whether PostgreSQL may compute all aggregates of a query from the first rows of indexes.
+fn may_read_index_ends(query: Ref<Query>) -> bool {
+    let is_other = |node: NodeRef| {
+        node.as_aggref().is_some_and(|call| {
+            !matches!(&name_of(call.aggfnoid)[..], b"min" | b"max" | b"bool_and" | b"bool_or" | b"every")
+        })
+    };
+    let has_one_source = field!(query.jointree)
+        .is_some_and(|tree| nodes!(tree.fromlist).only().is_some_and(|item| item.as_table_ref().is_some()));
+    has_one_source
+        && !child!(query.targetList).is_some_and(|outputs| outputs.contains_in_level(&mut |node| is_other(node)))
+}
+
 /// The subquery expression of `parent` that has this query.
 fn link_to(parent: Ref<Query>, query: Ref<Query>) -> Option<Ref<SubLink>> {
     let mut found = None;
@@ -90,13 +104,18 @@ impl Statement {
     }
 
     fn next_consumers(&self, query: Ref<Query>) -> (Stop, Vec<Ref<Query>>) {
-        if is_total(query) || self.joined.contains(&query) {
+        if self.joined.contains(&query) || (query == self.root && self.baseline.finishes_first) {
             return (Stop::Never, Vec::new());
+        }
+        if is_total(query) {
+            return (if may_read_index_ends(query) { Stop::Limit } else { Stop::Never }, Vec::new());
         }
         let Some(parent) = self.nesting.ancestor(query, 1) else {
             return (self.baseline.stop_of_root(query), Vec::new());
         };
-        let own = if query.limitCount.is_null() { Stop::Never } else { Stop::Limit };
+        // A filter such as `row_number <= 10` ends a window.
+        let may_end_window = query.hasWindowFuncs && parent.where_clause().is_some();
+        let own = if query.limitCount.is_null() && !may_end_window { Stop::Never } else { Stop::Limit };
         if let Some(cte) = items!(parent.cteList, CommonTableExpr).find(|cte| body(*cte) == Some(query)) {
             let mut readers = parent.levels();
             readers.retain(|reader| reader.entries().any(|entry| self.nesting.cte(*reader, entry) == Some(cte)));
