@@ -1,5 +1,6 @@
 """The CPU time of server processes, which other load on the machine hardly changes."""
 
+import os
 from pathlib import Path
 
 from psycopg2.extensions import connection
@@ -22,3 +23,10 @@ def measure(session: connection, statements: list[str]) -> tuple[float, list[Row
     before = of_process(session.info.backend_pid)
     results = [ok(session, statement) for statement in statements]
     return of_process(session.info.backend_pid) - before, results
+
+
+def share_cpu(*sessions: connection) -> None:
+    """Pins this process and the backends to one CPU, for times below a scheduler tick: the counter of a process lags while it runs."""
+    cpu = {max(os.sched_getaffinity(0))}
+    for pid in (0, *(session.info.backend_pid for session in sessions)):
+        os.sched_setaffinity(pid, cpu)

@@ -1,0 +1,1 @@
+"""Data and statements of the benchmark of short statements."""
