@@ -40,7 +40,7 @@ class Column:
     #: Of the row number `i` and a random `r` below 2^31. Zone maps cannot prune such values.
     value: str
     filter: str
-    #: A cheap aggregate that needs every value.
+    #: A cheap aggregate that needs every value. The maximum of a fixed-length type would come from the zone maps.
     aggregate: str
     is_string: bool = False
 
@@ -50,7 +50,8 @@ COLUMNS = [
     Column("int4", "small", "(r % 10000)::int", "small = 5000", "sum(small)"),
     Column("int8", "big", "r * 1000003", "big BETWEEN 1000000000000000 AND 1001000000000000", "sum(big)"),
     Column("float8", "measure", "r % 1000000 / 8::float8", "measure BETWEEN 60000 AND 60100", "sum(measure)"),
-    Column("timestamptz", "at", "to_timestamp(1735689600 + r % 31536000)", "at BETWEEN '2025-07-01' AND '2025-07-02'", "max(at)"),
+    Column("timestamptz", "at", "to_timestamp(1735689600 + r % 31536000)", "at BETWEEN '2025-07-01' AND '2025-07-02'",
+           "count(*) FILTER (WHERE at > '2025-07-01')"),
     Column("numeric", "amount", "(r % 1000000 / 100.0)::numeric(10,2)", "amount BETWEEN 5000 AND 5010", "sum(amount)"),
     Column("uuid", "token", "md5(i::text)::uuid", "token = md5('7')::uuid", "count(*) FILTER (WHERE token > md5('7')::uuid)"),
     Column("text, 20 values", "state", "'state ' || r % 20", "state = 'state 12'", "max(state)", is_string=True),

@@ -17,6 +17,7 @@ Exits with 1 if a statement fails, a result differs or, at full size, a limit is
 
 import argparse
 import contextlib
+import random
 import re
 import sys
 from collections.abc import Iterator
@@ -42,7 +43,7 @@ CHANGED_PERCENT = 3
 #: PostgreSQL builds five custom plans before it considers the generic one.
 PREPARED_WARMUP = 6
 #: While either side is slower by this factor, a statement gets up to so many extra rounds, to rule out noise.
-SUSPECT_RATIO, EXTRA_ROUNDS = 1.3, 4
+SUSPECT_RATIO, EXTRA_ROUNDS = 1.3, settings.size(1, 4)
 #: A statement gets no further round once its rounds have taken this many seconds.
 ROUND_BUDGET = 0.25
 
@@ -99,12 +100,16 @@ class Timing:
 def measure(case: Case, sessions: list[connection], rounds: int) -> Timing:
     """Raises AssertionError if the statement fails or its results differ."""
     executions = case.executions()
-    for session in sessions:
+    # The side that runs second finds PostgreSQL's code in the CPU's caches, so the order varies.
+    order = random.Random(str(case)).sample(sessions, len(sessions))
+    for session in order:
         case.warm_up(session)
     plain: list[float] = []
     indexed: list[float] = []
     for number in range(1, rounds + EXTRA_ROUNDS + 1):
-        (before, expected), (after, found) = (case.run(session, executions) for session in sessions)
+        outcomes = {session: case.run(session, executions) for session in order}
+        order.reverse()
+        (before, expected), (after, found) = (outcomes[session] for session in sessions)
         for left, right in zip(expected, found, strict=True):
             if difference := results.difference(results.Result(left), results.Result(right), case.statement.is_ordered):
                 raise AssertionError(difference)
@@ -177,6 +182,7 @@ def meets_limits(state: str, timings: list[Timing]) -> bool:
     worst = max(timing.ratio for timing in timings)
     for title, is_prepared in (("unprepared", False), ("prepared", True)):
         print(f"{state}, {title}: {race.geometric_mean(timing.ratio for timing in timings if timing.case.is_prepared == is_prepared):.3f}")
+    print(f"{state}, with gains counted as 1: {race.geometric_mean(max(timing.ratio, 1) for timing in timings):.3f}")
     for title, value, limit in (("geometric mean", mean, MEAN_LIMIT), ("worst", worst, WORST_LIMIT)):
         figures.record(f"{state}: {title}", value)
         print(f"{state}, {title}: {value:.3f}   limit: {limit}{'   MISSED' if race.FULL and value > limit else ''}", flush=True)
