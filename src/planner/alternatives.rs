@@ -18,6 +18,8 @@ use std::rc::Rc;
 const MIN_COST_PER_ENTRY: f64 = 400.0;
 /// The same for each pair of relations that the join search considers.
 const MIN_COST_PER_JOIN: f64 = 200.0;
+/// With so many subqueries, the width of the joined rows doubles that.
+const WIDE_JOIN_SUBQUERIES: f64 = 20.0;
 /// The subqueries whose join orders are searched together, with the default `join_collapse_limit`.
 const MAX_SEARCHED_SUBQUERIES: usize = 7;
 /// The least cost of lookups is not inflated, as the planner's estimates are. This relates it to the constants above.
@@ -30,7 +32,8 @@ fn total_cost(plan: Ref<PlannedStmt>) -> f64 {
 /// What it costs to plan the joins with so many subqueries of one level. They commute, so each can join any subset of the others.
 fn join_search_cost(subqueries: usize) -> f64 {
     let subsets = 1_usize << subqueries.clamp(1, MAX_SEARCHED_SUBQUERIES).saturating_sub(1);
-    MIN_COST_PER_JOIN * (subqueries * (subsets - 1)) as f64
+    let joins = (subqueries * (subsets - 1)) as f64;
+    joins * MIN_COST_PER_JOIN * (1.0 + subqueries as f64 / WIDE_JOIN_SUBQUERIES)
 }
 
 /// Rows that are locked or updated can be rechecked one by one, with the plan's nodes.

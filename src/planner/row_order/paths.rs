@@ -1,9 +1,10 @@
 //! Observed row order in the query level that is being planned, whose subqueries have been pulled up.
 
 use super::observers::Demand;
-use super::sources::{Input, Order, Sources};
+use super::sources::{Input, Order, Sources, is_unordered};
 use crate::pg::memory::stack;
-use crate::pg::node::{NodeList, Planner, PlannerRel, field, relids};
+use crate::pg::node::{NodeList, Planner, PlannerRel, Ref, field, relids};
+use crate::pg::pg_sys::RangeTblEntry;
 
 fn demand(root: Planner) -> Demand {
     demand_or(root, Demand::Sequence)
@@ -43,7 +44,11 @@ fn observed_inputs(root: Planner) -> impl Iterator<Item = Input> {
 /// Whether a relation has rows whose order is observed.
 pub fn keeps_order_of(root: Planner, rel: PlannerRel) -> bool {
     let members = relids!(rel.relids);
-    members.iter().any(|index| root.entry_at(index).is_some_and(|entry| !entry.is_relation() && !entry.is_join()))
+    // The analysis takes time for each input of the level, and the join search asks for each pair of relations.
+    let may_have_order = |entry: Ref<RangeTblEntry>| {
+        !(entry.is_relation() || entry.is_join() || field!(entry.subquery).is_some_and(is_unordered))
+    };
+    members.iter().any(|index| root.entry_at(index).is_some_and(may_have_order))
         && observed_inputs(root).any(|input| members.contains(input.index))
 }
 

@@ -86,6 +86,11 @@ fn has_one_row(query: Ref<Query>) -> bool {
     (count == Some(1) && !query.has_ties()) || (is_total && !query.hasTargetSRFs)
 }
 
+/// Whether a query's rows have no order, whatever its inputs are.
+pub fn is_unordered(query: Ref<Query>) -> bool {
+    query.querySource == QSRC_PARSER || has_one_row(query)
+}
+
 /// Orochi's own functions read the rows of other nodes, in no particular order.
 fn lists_rows(entry: Ref<RangeTblEntry>) -> bool {
     let mut calls = items!(entry.functions, RangeTblFunction).filter_map(|function| child!(function.funcexpr));
@@ -99,7 +104,7 @@ impl Sources {
         if let Some(known) = self.0.get(&query.raw()) {
             return *known;
         }
-        let order = if query.querySource == QSRC_PARSER || has_one_row(query) {
+        let order = if is_unordered(query) {
             Order::Arbitrary
         } else if !query.sortClause.is_null() {
             Order::Sorted
