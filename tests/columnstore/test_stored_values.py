@@ -13,7 +13,8 @@ PARTIAL_READS = ["body IS NOT NULL", "body <> ''", "body = 'short'", "octet_leng
                  "body IN ('short', '')", "body IS DISTINCT FROM 'short'", "coalesce(body, '') <> ''", "nullif(body, '') IS NULL",
                  "starts_with(body, 'a')", "length(raw) > 9", "raw <> ''", "substring(raw FROM 1 FOR 1) > 'a'", "id < 20 AND body LIKE '%a%' OR id > 900"]
 QUERIES = [*(f"SELECT k, count(*) FROM notes WHERE {condition} GROUP BY k" for condition in PARTIAL_READS),
-           "SELECT k, count(body), count(nullif(body, '')), sum(octet_length(body)), max(left(body, 5)), count(*) FILTER (WHERE raw <> '') FROM notes GROUP BY k",
+           "SELECT k, count(body), count(nullif(body, '')), sum(octet_length(body)), max(left(body, 5)) FROM notes GROUP BY k",
+           "SELECT count(*) FILTER (WHERE raw <> '') FROM notes",
            "SELECT count(body), count(raw) FROM (SELECT body, raw, k FROM notes OFFSET 0) n WHERE k > 0",
            "SELECT kind, count(body), sum(octet_length(body)) FROM notes JOIN kinds USING (k) GROUP BY kind",
            "SELECT id, body FROM notes ORDER BY price DESC, id LIMIT 3",
@@ -24,10 +25,12 @@ QUERIES = [*(f"SELECT k, count(*) FROM notes WHERE {condition} GROUP BY k" for c
 def session_with_notes(server, database):
     """The bodies are null, empty, short, compressed inline, external, and both external and compressed."""
     session = server.connect(database, options={"max_parallel_workers_per_gather": 0})
-    ok(session, """CREATE TABLE notes (id int, k int, price numeric(10, 2), body text, raw bytea) WITH (autovacuum_enabled = off, toast.autovacuum_enabled = off);
+    ok(session, """CREATE TABLE notes (id int, k int, price numeric(10, 2), body text, raw bytea)
+            WITH (autovacuum_enabled = off, toast.autovacuum_enabled = off);
         INSERT INTO notes SELECT g, g % 7, g % 100, body, body::bytea FROM generate_series(1, 3000) g,
             (SELECT string_agg(md5(i::text), '') AS noise FROM generate_series(1, 200) i) n,
-            LATERAL (SELECT coalesce((ARRAY['', repeat('ab', 5000), noise, repeat('a', 30000) || noise])[g % 20], CASE WHEN g % 3 > 0 THEN 'short' END) AS body) b;
+            LATERAL (SELECT coalesce((ARRAY['', repeat('ab', 5000), noise, repeat('a', 30000) || noise])[g % 20],
+                CASE WHEN g % 3 > 0 THEN 'short' END) AS body) b;
         CREATE TABLE kinds AS SELECT g AS k, 'kind ' || g % 3 AS kind FROM generate_series(0, 2000) g""")
     vacuum(session, "ANALYZE notes, kinds")
     yield session

@@ -54,7 +54,8 @@ def test_window_arguments(session):
     for argument, frame in (("1 / (id - 1)", "1 FOLLOWING AND 2 FOLLOWING"), ("1 / (id - 5000)", "UNBOUNDED PRECEDING AND 1 PRECEDING")):
         for mode in ("ROWS", "RANGE", "GROUPS"):
             check_same(session, f"SELECT count(c) FROM (SELECT sum({argument}) OVER (ORDER BY id {mode} BETWEEN {frame}) c FROM $t) w")
-    for sql in ("SELECT sum(1 / id) OVER (ORDER BY id) FROM $t", "SELECT id % 2000, sum(sum(1 / id)) OVER (ORDER BY id % 2000) FROM $t GROUP BY 1 ORDER BY 2 LIMIT 5"):
+    for sql in ("SELECT sum(1 / id) OVER (ORDER BY id) FROM $t",
+                "SELECT id % 2000, sum(sum(1 / id)) OVER (ORDER BY id % 2000) FROM $t GROUP BY 1 ORDER BY 2 LIMIT 5"):
         assert "VectorWindow" in providers(session, sql), sql
 
 
