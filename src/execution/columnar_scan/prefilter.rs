@@ -1,13 +1,13 @@
 //! Vectorized filters for a scan that returns rows. They drop rows before the other columns are decoded; PostgreSQL checks the rest again.
 
 use super::node::ColumnarScan;
-use super::predicate::{Predicate, calls_user_functions};
+use super::predicate::Predicate;
 use crate::columnar::read::reader::RowReader;
 use crate::columnar::store::Store;
 use crate::execution::batch_path::can_project;
 use crate::execution::contexts::Contexts;
 use crate::execution::expression::{Compiler, FieldRead, FieldValues, Input, Program, Root};
-use crate::execution::settings;
+use crate::execution::{settings, speculation};
 use crate::pg::error::OrochiError;
 use crate::pg::executor::{ExecNode, SlotKind};
 use crate::pg::node::{NodeList, NodeRef, Planner, PlannerRel, field, nodes};
@@ -20,7 +20,7 @@ const MIN_ROWS: f64 = 10_000.0;
 /// After a vector of which most rows pass, this many are left to PostgreSQL.
 const SKIPPED_VECTORS: usize = 15;
 
-/// Whether filters may run ahead of the rows that are returned. Below a LIMIT or a cursor, they could fail on a row that is never fetched.
+/// Whether filters may run ahead of the rows that are returned. Below a LIMIT or a cursor, that work may be wasted.
 pub fn is_suitable(root: Planner, rel: PlannerRel) -> bool {
     let mut levels = std::iter::successors(Some(root), |&level| field!(level.parent_root));
     settings::enable_vectorized_execution() && rel.tuples >= MIN_ROWS && levels.all(|level| level.tuple_fraction == 0.0)
@@ -33,7 +33,11 @@ pub struct Prefilter {
     /// Each with its position among the zone map conditions.
     conditions: Vec<(Root, Option<usize>)>,
     kinds: Vec<Option<Kind>>,
+    /// The executor parameters that the conditions read.
+    parameters: Vec<NodeRef>,
     paused: usize,
+    /// A condition has raised an error, possibly for a row that is never fetched. That leaves the program unusable.
+    has_failed: bool,
 }
 
 struct VectorInput<'a> {
@@ -67,10 +71,7 @@ impl Prefilter {
     pub fn new(scan: ColumnarScan, predicates: &[Predicate]) -> Result<Option<Self>, OrochiError> {
         let (node, plan) = (scan.node().base(), scan.node().base().plan());
         let is_repeatable = |clause: &NodeRef| {
-            can_project(NodeList::of([*clause]))
-                && !clause.is_volatile()
-                && !clause.has_subplans()
-                && !calls_user_functions(*clause)
+            can_project(NodeList::of([*clause])) && !clause.is_volatile() && speculation::is_recoverable(*clause)
         };
         let clauses: Vec<NodeRef> = nodes!(plan.qual).iter().take_while(is_repeatable).collect();
         let positions =
@@ -78,13 +79,25 @@ impl Prefilter {
         if positions.clone().all(|position| position.is_some_and(|position| !predicates[position].is_on_field())) {
             return Ok(None);
         }
+        let mut parameters = Vec::new();
+        for clause in &clauses {
+            clause.walk(|part| parameters.extend(part.as_param().filter(|it| it.is_exec()).map(|it| it.node())));
+        }
         Contexts(node).in_query(|| {
             let (kinds, slot) =
                 (scan.column_kinds(), node.executor().new_slot(scan.table().descriptor().copy(), SlotKind::Virtual));
             let mut compiler = Compiler::new(scan.index(), kinds.clone(), node, slot);
             compiler.has_subcolumns = true;
             let conditions = compiler.add_all(clauses.iter().copied())?.into_iter().zip(positions).collect();
-            Ok(Some(Self { node, program: compiler.finish(), conditions, kinds, paused: 0 }))
+            Ok(Some(Self {
+                node,
+                program: compiler.finish(),
+                conditions,
+                kinds,
+                parameters,
+                paused: 0,
+                has_failed: false,
+            }))
         })
     }
 
@@ -101,16 +114,22 @@ impl Prefilter {
         decided: &[bool],
         rows: &mut Selection,
     ) -> Result<(), OrochiError> {
+        // SAFETY: the parameters come from the node's own quals.
+        let is_awaited = |parameter: &NodeRef| unsafe { self.node.eval_context().awaits_subquery(*parameter) };
+        if self.has_failed || self.parameters.iter().any(is_awaited) {
+            return Ok(());
+        }
         self.paused = self.paused.saturating_sub(1);
         let has_all_columns = usize::from(reader.stripe().meta.column_count) >= self.kinds.len();
         let Some(vector) = reader.vector().filter(|_| self.paused == 0 && has_all_columns) else { return Ok(()) };
         let (before, len) = (rows.count(), reader.stripe().rows_of(store, vector)?);
         let mut input = VectorInput { store, reader, kinds: &self.kinds, rows: *rows, len };
-        for (condition, position) in &self.conditions {
-            if position.and_then(|position| decided.get(position)) != Some(&true) {
-                self.program.filter(*condition, rows, &mut input)?;
-            }
-        }
+        let is_open = |position: Option<usize>| position.and_then(|position| decided.get(position)) != Some(&true);
+        let mut open = self.conditions.iter().filter(|(_, position)| is_open(*position));
+        let outcome = speculation::attempt(|| {
+            open.try_for_each(|(condition, _)| self.program.filter(*condition, rows, &mut input))
+        });
+        self.has_failed = outcome.transpose()?.is_none();
         self.program.release_batch();
         if rows.count() * 4 > before * 3 {
             self.paused = SKIPPED_VECTORS + 1;

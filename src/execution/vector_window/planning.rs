@@ -19,11 +19,13 @@ use crate::pg::compat::windows::run_conditions;
 use crate::pg::node::build::Strategy;
 use crate::pg::node::infallible;
 use crate::pg::node::{
-    NodeList, NodeRef, PathView, PlanView, Planner, PlannerRel, Ref, child, children, costs, field, items, nodes, set,
+    Command, NodeList, NodeRef, PathView, PlanView, Planner, PlannerRel, Ref, child, children, costs, field, items,
+    nodes, set,
 };
 use crate::pg::pg_sys::{
     Path, PathTarget, Plan, PlannedStmt, SortGroupClause, WindowAggPath, WindowClause, WindowFunc,
 };
+use crate::pg::server::backend;
 use crate::planner::row_order::paths as row_order;
 
 /// Per row and function, in units of `cpu_operator_cost`.
@@ -102,13 +104,17 @@ fn windows(root: Planner, mut path: Ref<Path>) -> Option<(Vec<Window>, bool)> {
     Some((found, sorts))
 }
 
-/// Whether a LIMIT, EXISTS or a cursor may leave rows of this level unread.
+/// Whether a LIMIT, EXISTS or the statement's reader, such as SELECT INTO, may leave rows of this level unread.
 fn may_stop_early(root: Planner) -> bool {
     let reads_all = |level: &Planner| level.query().hasAggs && level.query().groupClause.is_null();
     let parents = std::iter::successors(field!(root.parent_root), |&level| field!(level.parent_root));
     // A CTE is planned before the fraction of its parent is known.
     let mut levels = std::iter::once(root).chain(parents.take_while(|level| !reads_all(level)));
-    levels.any(|level| level.tuple_fraction > 0.0 || !level.query().limitCount.is_null())
+    levels.any(|level| {
+        let has_unknown_reader =
+            level.parent_root.is_null() && level.query().command() == Command::Select && !backend::is_in_simple_query();
+        has_unknown_reader || level.tuple_fraction > 0.0 || !level.query().limitCount.is_null()
+    })
 }
 
 /// Whether an operand of a node can raise an error. `inputs` are computed below the window.
