@@ -36,6 +36,8 @@ pub struct Source {
     /// The child of an Append or SubqueryScan that is being read.
     part: Option<Box<Source>>,
     coalescer: Coalescer,
+    /// The batch that [`Self::is_at_end`] has read.
+    peeked: Option<Batch>,
     /// Replaces `node` if that is the shared producer of a CTE.
     spool: Option<SpoolReader>,
     /// The columns that may stay TOASTed; empty if there are none.
@@ -53,6 +55,7 @@ impl Source {
             ended: false,
             part: None,
             coalescer: Coalescer::default(),
+            peeked: None,
             spool: None,
             toasted: Vec::new(),
         }
@@ -100,7 +103,15 @@ impl Source {
     pub fn restart(&mut self) {
         self.ended = false;
         self.part = None;
+        self.peeked = None;
         self.coalescer = Coalescer::default();
+    }
+
+    /// Reads ahead by one batch.
+    pub fn is_at_end(&mut self) -> Result<bool, OrochiError> {
+        self.peeked = self.next()?;
+        self.ended |= self.peeked.is_none();
+        Ok(self.peeked.is_none())
     }
 
     /// The next batch that has rows; `None` at the end.
@@ -111,8 +122,8 @@ impl Source {
     /// The next batch that has rows. Columns that are not `wanted` may be placeholders until [`Self::complete`].
     pub fn next_of(&mut self, wanted: &dyn Fn(usize) -> bool) -> Result<Option<Batch>, OrochiError> {
         stack::check_depth();
-        if self.ended {
-            return Ok(None);
+        if self.ended || self.peeked.is_some() {
+            return Ok(self.peeked.take());
         }
         reserve::check()?;
         if let Some(spool) = &mut self.spool {

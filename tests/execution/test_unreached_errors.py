@@ -82,3 +82,12 @@ def test_readers_that_stop(session):
             ok(session, f"DO $$ DECLARE first int8; BEGIN {body} INTO first; END $$")
         check_same(session, f"SELECT first_$t{number}()")
         check_same(session, query)
+
+
+def test_hash_keys_of_a_join_without_probe_rows(session):
+    make_twins(session, ROWS)
+    join = "SELECT count(*) FROM $t a JOIN $t b ON a.k = 100 / (b.id - 5) WHERE b.id < 50 AND a.id + a.k < {}"
+    assert "VectorJoin" in providers(session, join.format(0))
+    for limit in (0, 9):
+        check_same(session, join.format(limit))
+    check_same(session, f"SELECT g, ({join.format('g').replace('- 5', '+ 5')}) FROM unnest(ARRAY[0, 2000, 0, 9000]) g")

@@ -101,6 +101,7 @@ pub fn compile(node: CustomNode, flags: ExecFlags) -> Result<State, OrochiError>
         table: Table::new(&key_types),
         key_types,
         key_params,
+        has_fallible_keys: !build_keys.iter().all(|key| fails_only_by_overflow(*key)),
         key_filters: KeyFilters::new(probe_keys, shape.null_safe..unhashed),
         ranges,
         range_index: None,

@@ -46,6 +46,11 @@ impl State {
                         self.build_shared(shared, contexts)?;
                         continue;
                     }
+                    // Reading ahead is the exception, because the first batch has to do without runtime filters.
+                    let may_skip_build = self.has_fallible_keys && !self.shape.join_kind.emits_unmatched_build();
+                    if may_skip_build && self.probe.source.is_at_end()? {
+                        return Ok(None);
+                    }
                     self.read_build(contexts)?;
                     self.push_down_filters()?;
                     self.phase = self.first_phase();

@@ -52,6 +52,8 @@ pub struct State {
     pub key_types: Vec<(Kind, Equality)>,
     /// Parameters that the keys of the build side depend on.
     pub key_params: Relids,
+    /// They can raise an error, which PostgreSQL avoids if the probe side is empty.
+    pub has_fallible_keys: bool,
     /// The runtime filters for the probe side's scans.
     pub key_filters: KeyFilters,
     pub key_columns: KeyColumns,
