@@ -4,6 +4,7 @@ The schema `plain` has heaps, which PostgreSQL plans alone. `indexed` has the sa
 and `columnar` the same rows in columnar tables.
 """
 
+import json
 import socket
 import struct
 
@@ -78,7 +79,7 @@ def differing(session, kind, statements):
         assert not expected.error, f"{sql}: {expected}"
         if in_schema(session, kind, sql) != expected:
             found.append(sql)
-    return found
+    return "\n".join(found)
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -114,7 +115,7 @@ def test_rows_beyond_a_limit_raise_no_errors(session, kind):
     )
     statements = [form.format(value) for form in forms for value in FALLIBLE]
     statements += [f"SELECT id, l.x FROM users u, LATERAL {value} l (x) ORDER BY id LIMIT 100" for value in FALLIBLE[2:]]
-    assert not differing(session, kind, statements)
+    assert not (found := differing(session, kind, statements)), found
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -128,7 +129,7 @@ def test_pages_are_still_joined_and_fail_for_their_own_rows(session, kind):
 
 def early_queries(kind):
     """Queries whose first rows are those of the first users. A columnar table has no order of its own."""
-    forms = ["SELECT ({})::text FROM users u ORDER BY id", "SELECT id::text FROM users u WHERE {} IS NOT NULL ORDER BY id"]
+    forms = ["SELECT ({})::text FROM users u ORDER BY id", "SELECT id::text FROM users u WHERE {} IS NOT NULL ORDER BY u.id"]
     forms += ["SELECT ({})::text FROM users u"] if kind == "indexed" else []
     return [form.format(value) for form in forms for value in FALLIBLE]
 
@@ -144,7 +145,7 @@ def test_functions_that_stop_early_raise_no_errors(session, kind):
     function = "CREATE OR REPLACE FUNCTION pg_temp.first_row() RETURNS text LANGUAGE {}; SELECT pg_temp.first_row()"
     statements = [function.format(body.format(sql)) for body in bodies for sql in early_queries(kind)]
     statements += [f"DECLARE c NO SCROLL CURSOR FOR {sql}; FETCH 5 FROM c" for sql in early_queries(kind)]
-    assert not differing(session, kind, statements)
+    assert not (found := differing(session, kind, statements)), found
 
 
 def execute_with_row_limit(server, database, schema, sql, limit):
@@ -241,18 +242,19 @@ def test_pairs_are_limited_to_the_branch(session, kind):
         own = (node["Actual Rows"] + node.get("Rows Removed by Join Filter", 0)) * node["Actual Loops"]
         return max([own, *map(most_rows, node.get("Plans", []))])
 
-    assert most_rows(ok(session, f"EXPLAIN (ANALYZE, TIMING off, FORMAT json) {sql}")[0][0][0]["Plan"]) <= 20 * 3000
+    assert most_rows(json.loads(ok(session, f"EXPLAIN (ANALYZE, TIMING off, FORMAT json) {sql}")[0][0])[0]["Plan"]) <= 20 * 3000
 
 
 def test_documents_are_not_fetched_for_all_keys(session):
-    ok(session, """CREATE TEMP TABLE documents (id int PRIMARY KEY, body text); ALTER TABLE documents ALTER body SET STORAGE external;
+    ok(session, """SET search_path = public;
+        CREATE TABLE documents (id int PRIMARY KEY, body text); ALTER TABLE documents ALTER body SET STORAGE external;
         INSERT INTO documents SELECT g, repeat(md5(g::text), 400) FROM generate_series(1, 1500) g; ANALYZE documents""")
     for subquery in ("left(body, 20) FROM documents d WHERE d.id = u.id", "count(*) FROM documents d WHERE d.id = u.id AND body LIKE '%x%'"):
         for condition in ("team = 3", "team < 3"):
             sql = f"SELECT (SELECT {subquery}) FROM users u WHERE {condition}"
             counts = []
             for schema in ("plain", *KINDS):
-                ok(session, f"SET search_path = {schema}")
+                ok(session, f"SET search_path = {schema}, public")
                 counts.append(blocks(session, sql))
             assert max(counts) <= 2 * counts[0], (sql, counts)
 
