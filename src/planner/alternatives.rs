@@ -22,7 +22,7 @@ const MIN_COST_PER_JOIN: f64 = 200.0;
 const WIDE_JOIN_SUBQUERIES: f64 = 20.0;
 /// The subqueries whose join orders are searched together, with the default `join_collapse_limit`.
 const MAX_SEARCHED_SUBQUERIES: usize = 7;
-/// The least cost of lookups is not inflated, as the planner's estimates are. This relates it to the constants above.
+/// The least cost of a statement with lookups is not inflated, as the planner's estimates are. This relates it to the constants above.
 const LOOKUP_COST_FACTOR: f64 = 4.0;
 
 fn total_cost(plan: Ref<PlannedStmt>) -> f64 {
@@ -131,11 +131,10 @@ impl Search {
         // The least that the statement costs with its lookups.
         let mut least = f64::INFINITY;
         if scope.has_lookups() {
-            let charge = Lookups::of(self.plan).charge;
-            if LOOKUP_COST_FACTOR * charge.least <= self.planning_cost() + search_cost {
+            least = total_cost(self.plan) - Lookups::of(self.plan).excess;
+            if LOOKUP_COST_FACTOR * least <= self.planning_cost() + search_cost {
                 return;
             }
-            least = total_cost(self.plan) - charge.excess;
         }
         let mut best_toast_cost = 0.0;
         for &form in scope.forms() {
@@ -151,7 +150,7 @@ impl Search {
             let is_bounded = match scope {
                 Scope::SetReturning => self.stops_as_early(plan),
                 // A lateral subquery does the same lookups. Those that remain are equally cheap in both plans.
-                _ => !scope.has_lookups() || form == Form::Lateral || most - Lookups::of(plan).charge.excess < least,
+                _ => !scope.has_lookups() || form == Form::Lateral || most - Lookups::of(plan).excess < least,
             };
             let repays_toast = other.toast_cost <= best_toast_cost || most < total_cost(self.plan) + best_toast_cost;
             if is_bounded && repays_toast && self.is_improved_by(plan) {

@@ -26,27 +26,12 @@ struct Table {
     column: Option<i16>,
 }
 
-/// What the lookups contribute to the cost of a node.
-#[derive(Clone, Copy, Default)]
-pub struct Charge {
-    /// The least that they cost.
-    pub least: f64,
-    /// By how much the estimate may exceed that.
-    pub excess: f64,
-}
-
-impl Charge {
-    fn add(&mut self, other: Self, factor: f64) {
-        self.least += other.least * factor;
-        self.excess += other.excess * factor;
-    }
-}
-
 /// The lookups of a statement.
 pub struct Lookups {
     statement: Ref<PlannedStmt>,
     tables: Vec<Table>,
-    pub charge: Charge,
+    /// By how much the estimate of the statement exceeds the least that it costs with them.
+    pub excess: f64,
 }
 
 /// A plan that a node runs repeatedly.
@@ -73,9 +58,9 @@ struct Reads {
 
 impl Lookups {
     pub fn of(statement: Ref<PlannedStmt>) -> Self {
-        let mut lookups = Self { statement, tables: Vec::new(), charge: Charge::default() };
+        let mut lookups = Self { statement, tables: Vec::new(), excess: 0.0 };
         if let Some(top) = field!(statement.planTree) {
-            lookups.charge = lookups.visit(top);
+            lookups.excess = lookups.visit(top);
         }
         lookups
     }
@@ -94,21 +79,21 @@ impl Lookups {
         tables.any(|table| is_parent || (table.oid == oid && table.column.is_none_or(&is_used)))
     }
 
-    fn visit(&mut self, node: Ref<Plan>) -> Charge {
+    /// Returns the excess of a node and its inputs.
+    fn visit(&mut self, node: Ref<Plan>) -> f64 {
         stack::check_depth();
         let (inputs, calls) = self.parts(node);
-        let mut below = Charge::default();
-        let mut input_cost = 0.0;
+        let mut excess = 0.0;
+        let mut input_cost = 0.0_f64;
         for (input, loops) in inputs {
-            below.add(self.visit(input), loops);
+            excess += self.visit(input) * loops;
             input_cost += input.total_cost * loops;
         }
         // A LIMIT, or a node that reads batches, costs less than its input.
-        let mut charge = Charge::default();
-        charge.add(below, (node.total_cost / input_cost.max(f64::MIN_POSITIVE)).min(1.0));
+        excess *= (node.total_cost / input_cost.max(f64::MIN_POSITIVE)).min(1.0);
 
         let mut has_lookups = false;
-        let mut estimate = 0.0;
+        let mut estimate = 0.0_f64;
         let mut least = 0.0;
         for call in calls {
             let mut reads = Reads::default();
@@ -119,19 +104,22 @@ impl Lookups {
                 let cost = if call.is_skippable { 0.0 } else { call.count * reads.least_cost.min(call.cost) };
                 has_lookups = true;
                 least += cost;
-                charge.least += cost;
                 self.tables.append(&mut reads.tables);
             } else {
                 least += call.count * call.cost;
-                charge.add(nested, call.count);
+                excess += nested * call.count;
             }
         }
         if has_lookups {
             // The node's own cost does not tell its lookups from its other work, so all of it is in doubt.
-            charge.excess += ((node.total_cost - input_cost).max(estimate) - least).max(0.0);
+            let mut charged = node.total_cost - input_cost;
+            if matches!(node.view(), PlanView::CustomScan(_)) {
+                // It does not pay the full cost of inputs that it reads in batches.
+                charged = charged.max(estimate.min(node.total_cost));
+            }
+            excess += (charged - least).max(0.0);
         }
-        charge.excess = charge.excess.min(node.total_cost);
-        charge
+        excess.min(node.total_cost)
     }
 
     fn plan_of(&self, subplan: Ref<SubPlan>) -> Option<Ref<Plan>> {
@@ -159,7 +147,8 @@ impl Lookups {
         }
         inputs.extend(items!(node.initPlan, SubPlan).filter_map(|subplan| Some((self.plan_of(subplan)?, 1.0))));
 
-        let own_cost = node.total_cost - inputs.iter().map(|(input, loops)| input.total_cost * loops).sum::<f64>();
+        let is_scan = node.node().cast::<Scan>().is_some_and(|scan| scan.scanrelid > 0);
+        let largest_input = node.children().map(|child| child.plan_rows).fold(node.plan_rows, f64::max);
         let mut seen = Vec::new();
         for expression in node.expressions() {
             let skipped = skippable(expression, |part| part.cast::<SubPlan>().is_some());
@@ -173,9 +162,11 @@ impl Lookups {
                     continue;
                 }
                 let cost = subplan.per_call_cost.max(f64::MIN_POSITIVE);
+                // A scan is charged for each row of its table that it reads.
+                let most = if is_scan { node.total_cost / cost } else { largest_input };
                 calls.push(Call {
                     plan,
-                    count: evaluations(node, expression).min(own_cost / cost).max(1.0),
+                    count: evaluations(node, expression).min(most).max(1.0),
                     cost,
                     is_search: matches!(subplan.kind(), SubLinkKind::Exists | SubLinkKind::Any | SubLinkKind::All),
                     is_skippable: skipped.iter().any(|part| part.is(subplan.node())),
@@ -240,7 +231,7 @@ fn evaluations(node: Ref<Plan>, expression: NodeRef) -> f64 {
     // A hash key is computed for all rows of its input.
     let is_hash_key = matches!(node.view(), PlanView::HashJoin(join)
         if nodes!(join.hashclauses).iter().any(|clause| clause.is(expression)));
-    if is_hash_key { passed.max(input_rows()) } else { passed }
+    if is_hash_key { input_rows() } else { passed }
 }
 
 fn add_scan(

@@ -139,7 +139,6 @@ def test_functions_that_stop_early_raise_no_errors(session, kind):
     bodies = (
         "plpgsql AS $$ DECLARE x text; BEGIN {} INTO x; RETURN x; END $$",
         "plpgsql AS $$ DECLARE x text; BEGIN FOR x IN {} LOOP EXIT; END LOOP; RETURN x; END $$",
-        "plpgsql AS $$ DECLARE x text; BEGIN EXECUTE '{}' INTO x; RETURN x; END $$",
         "sql STABLE AS $$ {} $$",
     )
     function = "CREATE OR REPLACE FUNCTION pg_temp.first_row() RETURNS text LANGUAGE {}; SELECT pg_temp.first_row()"

@@ -7,7 +7,7 @@ use super::Baseline;
 use super::level::Statement;
 use super::safety::cannot_fail;
 use super::sublinks::becomes_join;
-use super::trees::{add_output, add_source, all_conditions, conditions, is_total, move_down};
+use super::trees::{add_output, add_source, all_conditions, columns_of_level, conditions, is_total, move_down};
 use crate::pg::compat;
 use crate::pg::node::construct::{from, table_ref};
 use crate::pg::node::infallible::name_of;
@@ -133,19 +133,24 @@ impl Statement {
 
     /// Whether no error can come from evaluating the first of these levels for more rows than are fetched.
     pub fn can_read_ahead(&self, consumers: &Consumers) -> bool {
-        consumers.stop == Stop::Never
-            || consumers.levels.iter().enumerate().all(|(position, level)| {
-                let mut expressions = self.early_expressions(*level);
-                let has_laterals = level.entries().any(|entry| entry.lateral && entry.is_subquery());
-                let is_streamed = consumers.levels.iter().all(|level| level.sortClause.is_null());
-                if position == 0 && consumers.stop == Stop::Reader && is_streamed && !has_laterals {
-                    // Any plan without a requested order may evaluate the others first.
-                    expressions.retain(|expression| expression.has_sublinks());
-                }
-                let mut sources = level.entries().filter_map(|entry| field!(entry.subquery));
-                expressions.into_iter().all(cannot_fail)
-                    && (position > 0 || sources.all(|source| cannot_fail(source.node())))
-            })
+        let Some((&own, readers)) = consumers.levels.split_first().filter(|_| consumers.stop != Stop::Never) else {
+            return true;
+        };
+        let mut expressions = self.early_expressions(own);
+        let mut sources = Vec::from_iter(own.entries());
+        // Without a requested order, any plan may evaluate first what does not depend on a subquery.
+        if consumers.stop == Stop::Reader && consumers.levels.iter().all(|level| level.sortClause.is_null()) {
+            let has_laterals = own.entries().any(|entry| entry.lateral);
+            let may_be_lateral =
+                |index| own.entry(index).is_some_and(|entry| entry.lateral || (has_laterals && entry.is_join()));
+            expressions.retain(|expression| {
+                expression.has_sublinks() || columns_of_level(*expression, 0).iter().any(|it| may_be_lateral(it.varno))
+            });
+            sources.retain(|entry| entry.lateral);
+        }
+        expressions.extend(sources.into_iter().filter_map(|entry| child!(entry.subquery)));
+        expressions.extend(readers.iter().flat_map(|reader| self.early_expressions(*reader)));
+        expressions.into_iter().all(cannot_fail)
     }
 
     /// What a level may evaluate for rows that are not fetched.

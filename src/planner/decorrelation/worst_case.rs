@@ -154,7 +154,7 @@ impl Level<'_> {
             return is_bounded.then_some(Bounds { has_certain_calls, pairing: Pairing::Forbidden });
         }
         // A guess can make a search look long, and its pairs few.
-        let is_search = usage.is_search || (subquery.has_limit() && subquery.sortClause.is_null());
+        let is_search = usage.is_search || subquery.has_limit();
         let is_guess = |condition: NodeRef| !is_correlated(condition) && !self.statement.has_statistics(condition);
         let pairing = if is_search && conditions_of(subquery).into_iter().any(is_guess) {
             Pairing::Equality

@@ -79,6 +79,13 @@ pub fn hold() {
     }
 }
 
+/// Whether the error context stack has no callback other than the reserve's.
+pub(crate) fn is_only_error_context() -> bool {
+    // SAFETY: copies a pointer that only this process's main thread changes.
+    let top = unsafe { pg_sys::error_context_stack };
+    top.is_null() || top == CALLBACK.0.get()
+}
+
 /// Raises PostgreSQL's own ERROR if there is no memory for a reserve. For hooks, before anything that is guarded.
 ///
 /// # Safety

@@ -1,5 +1,6 @@
 //! The state of this backend: its kind, the client's statement and the active portal.
 
+use crate::memory::reserve;
 use crate::pg_sys;
 use crate::session_state::Scoped;
 use std::cell::Cell;
@@ -119,8 +120,7 @@ pub fn without_log_context(body: impl FnOnce()) {
 // Check: `exec_simple_query` adds no callback; `exec_bind_message`, SPI and SQL functions each add one.
 /// Whether the caller works directly for a simple Query message, which fetches all rows of its statements.
 pub fn is_in_simple_query() -> bool {
-    // SAFETY: copies a pointer that only this process's main thread changes.
-    is_client_backend() && unsafe { pg_sys::error_context_stack }.is_null()
+    is_client_backend() && reserve::is_only_error_context()
 }
 
 /// Properties of the portal that is starting or running.
