@@ -1,6 +1,7 @@
 """Random queries on random tables, each a plain heap and a table under test: results and errors are the same under every way to execute them.
 
-The tables under test are columnar, heaps with a columnstore index, or heaps under orochi.enable_heap_scan."""
+The tables under test are columnar, heaps with a columnstore index, or heaps under orochi.enable_heap_scan.
+On indexed tables with true statistics, the work of both plans is compared too."""
 
 import io
 import json
@@ -9,6 +10,7 @@ import random
 import tempfile
 import threading
 from collections import Counter
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
@@ -17,9 +19,13 @@ from harness import settings
 from harness.querygen import Queries
 from harness.querygen_compare import difference
 from harness.querygen_condition import parameterised, plain
+from harness.querygen_corners import Corners, IndexedCorners
 from harness.querygen_heaps import ColumnstoreSchema, HeapSchema
+from harness.querygen_readers import READERS, read_first_rows
 from harness.querygen_schema import Schema
+from harness.querygen_sizes import IndexedColumnarSchema, IndexedColumnstoreSchema, TinyColumnarSchema, TinyColumnstoreSchema
 from harness.querygen_subquery import Subqueries
+from harness.querygen_work import Work, pairs_visited, plan_nodes, rows_read
 from harness.session import Outcome, ok, perform
 
 STREAMS = 2
@@ -35,6 +41,9 @@ _PARALLEL = {"parallel_setup_cost": 1, "parallel_tuple_cost": 0, "min_parallel_t
              "max_parallel_workers_per_gather": 2}
 _PLANS = ("enable_hashagg", "enable_sort", "enable_hashjoin", "enable_nestloop", "enable_mergejoin", "enable_indexscan", "enable_bitmapscan",
           "enable_memoize", "enable_incremental_sort")
+#: A hundred times the defaults. The planner ranks its paths as before, but no query is too cheap for Orochi's.
+_INFLATED_COSTS = {"seq_page_cost": 100, "random_page_cost": 400, "cpu_tuple_cost": 1, "cpu_index_tuple_cost": 0.5, "cpu_operator_cost": 0.25,
+                   "parallel_setup_cost": 100}
 
 
 class Failure(AssertionError):
@@ -48,6 +57,7 @@ class Stream(threading.Thread):
     queries_type = Queries
     #: The plan of one in this many queries is inspected.
     plan_interval = 8
+    per_schema = PER_SCHEMA
 
     def __init__(self, server, database, seeds, stop):
         super().__init__(daemon=True)
@@ -100,7 +110,7 @@ class Stream(threading.Thread):
 
     def _queries(self, schema, seed):
         maker = self.queries_type(schema, f"{seed}/queries")
-        queries = [maker.query() for _ in range(PER_SCHEMA)]
+        queries = [maker.query() for _ in range(self.per_schema)]
         chances = random.Random(f"{seed}/empty")
         expected = [self._expected(query, chances) for query in queries]
         for settings_of_pass in self._passes(random.Random(f"{seed}/settings")):
@@ -118,13 +128,22 @@ class Stream(threading.Thread):
 
     # Queries
 
+    def _reference(self, query):
+        return perform(self.heap, plain(query.sql()))
+
+    def _execute(self, query):
+        return execute(self.other, query)
+
+    def _difference(self, query, expected, found):
+        return difference(query, expected, found)
+
     def _expected(self, query, chances):
-        outcome = perform(self.heap, plain(query.sql()))
+        outcome = self._reference(query)
         # No rows show little: conditions are given up one by one until there are some, but not always.
         while outcome.rows == [] and (query.where or query.having) and chances.random() < 0.85:
             parts = query.where or query.having
             parts.pop(chances.randrange(len(parts)))
-            outcome = perform(self.heap, plain(query.sql()))
+            outcome = self._reference(query)
         if outcome.error and outcome.error[0] == _TIMEOUT:
             self.counts["too slow for a heap"] += 1
             self.notes.append(f"timeout of a heap: {plain(query.sql())[:1500]}")
@@ -139,7 +158,7 @@ class Stream(threading.Thread):
         return outcome
 
     def _check(self, query, expected, settings_of_pass, seed, number):
-        found = execute(self.other, query)
+        found = self._execute(query)
         self.counts["queries"] += 1
         self.shapes[query.shape] += 1
         if found.error and found.error[0] == _TIMEOUT:
@@ -148,7 +167,7 @@ class Stream(threading.Thread):
             return
         self.counts["errors"] += bool(expected.error)
         self.counts["empty"] += expected.rows == []
-        differs = difference(query, expected, found)
+        differs = self._difference(query, expected, found)
         if differs:
             raise Failure(self._report(query, differs, settings_of_pass, seed, number))
 
@@ -165,8 +184,8 @@ class Stream(threading.Thread):
         explained = perform(self.other, f"EXPLAIN VERBOSE {plain(small.sql())}")
         script = self._script(seed, settings_of_pass, small)
         return "\n".join((
-            f"query {number} of OROCHI_FUZZ_SCHEMA={seed}, run as {query.mode}", f"settings: {settings_of_pass}", plain(query.sql()), differs,
-            f"smaller, run as {small.mode}:", plain(small.sql()), small_differs, *(row[0] for row in explained.rows or []),
+            f"query {number} of OROCHI_FUZZ_SCHEMA={seed}, run as {query.manner()}", f"settings: {settings_of_pass}", plain(query.sql()), differs,
+            f"smaller, run as {small.manner()}:", plain(small.sql()), small_differs, *(row[0] for row in explained.rows or []),
             f"all of it for psql: {script}"))
 
     def _reduced(self, query, differs):
@@ -175,7 +194,7 @@ class Stream(threading.Thread):
         while changed:
             changed = False
             for candidate in query.smaller():
-                found = difference(candidate, perform(self.heap, plain(candidate.sql())), execute(self.other, candidate))
+                found = self._difference(candidate, self._reference(candidate), self._execute(candidate))
                 if found:
                     query, differs, changed = candidate, found, True
                     break
@@ -242,6 +261,116 @@ class ColumnstoreStream(HeapStream):
         assert not findings, f"OROCHI_FUZZ_SCHEMA={schema.seed}: {findings[:5]}"
 
 
+class CornerStream(Stream):
+    """CASE, set operations, LATERAL joins and readers that stop early, on tiny tables that look expensive."""
+
+    queries_type = Corners
+    plan_interval = 5
+    per_schema = 100
+
+    def _passes(self, r):
+        serial, *others = passes(self.other, r)[:3]
+        return [{**serial, **_INFLATED_COSTS}, {**r.choice(others), **_INFLATED_COSTS, "orochi.enable_heap_scan": "on"}]
+
+    def _reference(self, query):
+        return execute(self.heap, query)
+
+    def _plan(self, query):
+        cursor = "DECLARE f CURSOR FOR " if query.mode in ("cursor", "fetch") else ""
+        explain = f"EXPLAIN (COSTS OFF, FORMAT JSON) {cursor}{plain(query.sql())}"
+        reference = list(plan_nodes(ok(self.heap, explain)))
+        assert not any("Custom Plan Provider" in node for node in reference), f"the reference does not use PostgreSQL's plan: {explain}"
+        nodes = list(plan_nodes(ok(self.other, explain)))
+        providers = {node["Custom Plan Provider"] for node in nodes if "Custom Plan Provider" in node}
+        self.counts["plans"] += 1
+        self.nodes.update(providers)
+        self.nodes["Orochi's"] += bool(providers)
+        self.nodes["vectorized"] += any(provider.startswith("Vector") for provider in providers)
+        self.nodes["decorrelated"] += count_subplans(nodes) < count_subplans(reference)
+
+
+class TinyColumnstoreStream(CornerStream):
+    schema_type = TinyColumnstoreSchema
+
+
+class TinyColumnarStream(CornerStream):
+    schema_type = TinyColumnarSchema
+
+
+@dataclass
+class Measured(Outcome):
+    rows_read: int = 0
+
+
+class WorkStream(CornerStream):
+    """With true statistics and default costs, also fails if our plan does far more work than PostgreSQL's."""
+
+    queries_type = IndexedCorners
+    plan_interval = 2
+    per_schema = 150
+
+    def _make(self, schema):
+        super()._make(schema)
+        self.tables = schema.tables
+
+    def _passes(self, r):
+        # A worker reports its counters only when it exits.
+        return [{"max_parallel_workers_per_gather": 0}]
+
+    def _reference(self, query):
+        return self._measure(self.heap, query)
+
+    def _execute(self, query):
+        return self._measure(self.other, query)
+
+    def _measure(self, session, query):
+        before = rows_read(session)
+        outcome = execute(session, query)
+        return Measured(**vars(outcome), rows_read=rows_read(session) - before)
+
+    def _pairs(self, session, query):
+        """EXPLAIN would not stop where a reader does, so only the rows that those read are counted."""
+        if query.mode in READERS:
+            return 0
+        outcome = execute(session, query, "EXPLAIN (ANALYZE, TIMING OFF, COSTS OFF, FORMAT JSON) ")
+        assert not outcome.error, f"{plain(query.sql())}: {outcome}"
+        return pairs_visited(plan_nodes(outcome.rows), self.tables)
+
+    def _difference(self, query, expected, found):
+        differs = difference(query, expected, found)
+        if differs or expected.error:
+            return differs
+        work = Work(found.rows_read, self._pairs(self.other, query))
+        # Mostly the reference need not run again.
+        if not work.far_exceeds(Work(expected.rows_read)):
+            return None
+        reference = Work(expected.rows_read, self._pairs(self.heap, query))
+        return self._excess(query, reference, work) if work.far_exceeds(reference) else None
+
+    def _excess(self, query, expected, found):
+        return f"heap:  {expected}\nother: {found}"
+
+
+class ColumnstoreWorkStream(WorkStream):
+    schema_type = IndexedColumnstoreSchema
+
+
+class ColumnarWorkStream(WorkStream):
+    schema_type = IndexedColumnarSchema
+
+    def _excess(self, query, expected, found):
+        """Passing over the tables where a heap stops early is a known failure. Visiting many more pairs than rows is not."""
+        if found.pairs > 10 * found.rows_read:
+            return super()._excess(query, expected, found)
+        self.counts["eager plans"] += 1
+        self.notes.append(f"{found} instead of {expected}, run as {query.manner()}: {plain(query.sql())[:1500]}")
+        return None
+
+
+def count_subplans(nodes):
+    return sum(node.get("Parent Relationship") == "SubPlan" for node in nodes)
+
+
 def heap_scan_traits(plan):
     """What the vectorized scans of heaps in an executed plan have done."""
     if plan.get("Custom Plan Provider") in ("HeapScan", "ColumnstoreScan") and plan["Actual Loops"]:
@@ -293,9 +422,11 @@ def passes(session, r):
     return made
 
 
-def execute(session, query):
-    """Runs a query in its mode."""
+def execute(session, query, explain=""):
+    """Runs a query in its mode. `explain` precedes the statement, unless a cursor or a function reads it."""
     sql = query.sql()
+    if query.mode in READERS:
+        return read_first_rows(session, query.mode, plain(sql), query.fetched)
     if query.mode in ("generic", "custom"):
         text, types, values = parameterised(sql)
         if values:
@@ -303,10 +434,10 @@ def execute(session, query):
             perform(session, "DEALLOCATE ALL")
             perform(session, f"SET plan_cache_mode = force_{query.mode}_plan")
             prepared = perform(session, f"PREPARE q ({', '.join(types)}) AS {text}")
-            return prepared if prepared.error else perform(session, f"EXECUTE q ({', '.join(values)})")
+            return prepared if prepared.error else perform(session, f"{explain}EXECUTE q ({', '.join(values)})")
     if query.mode in ("cursor", "scroll"):
         return _through_cursor(session, plain(sql), "SCROLL " if query.mode == "scroll" else "")
-    return perform(session, plain(sql))
+    return perform(session, explain + plain(sql))
 
 
 def _through_cursor(session, sql, scroll):
@@ -358,8 +489,33 @@ def test_subqueries(make_server):
     check_shares(streams, {"only joins": 0.2})
 
 
-def schema_seeds(queries, prefix=""):
-    return [ONLY] if ONLY else [f"{settings.SEED}.{prefix}{number}" for number in range(-(-queries // (3 * PER_SCHEMA)))]
+@pytest.mark.once
+@pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["short", "columnstore", "columnar"])
+def test_corners(make_server, kind):
+    """The short run always has the same schema, of heaps with a columnstore index."""
+    stream_type = TinyColumnarStream if kind == "columnar" else TinyColumnstoreStream
+    seeds = ["1.corners.9"] if kind == "short" and not ONLY else schema_seeds(2 * QUERIES, "corners.", 2 * stream_type.per_schema)
+    streams = run_streams(make_server, stream_type, seeds)
+    report(streams)
+    check_shares(streams, {"Orochi's": 0.5, "vectorized": 0.25, "decorrelated": 0.02})
+
+
+@pytest.mark.once
+@pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
+@pytest.mark.slow
+@pytest.mark.parametrize("stream_type", [ColumnstoreWorkStream, ColumnarWorkStream], ids=["columnstore", "columnar"])
+def test_work(make_server, stream_type):
+    streams = run_streams(make_server, stream_type, schema_seeds(QUERIES // 2, "work.", stream_type.per_schema))
+    report(streams)
+    check_shares(streams, {"Orochi's": 0.2, "vectorized": 0.1})
+    if any(stream.counts["eager plans"] for stream in streams):
+        pytest.xfail("on columnar tables, a vectorized scan can replace a plan that follows a B-tree or stops early, by its estimated cost alone")
+
+
+def schema_seeds(queries, prefix="", per_schema=3 * PER_SCHEMA):
+    return [ONLY] if ONLY else [f"{settings.SEED}.{prefix}{number}" for number in range(-(-queries // per_schema))]
 
 
 def run_streams(make_server, stream_type, seeds):

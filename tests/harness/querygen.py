@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from .querygen_aggregate import Aggregates, Item
 from .querygen_condition import Expr, normal
 from .querygen_from import Scope, Sources
+from .querygen_readers import READERS
 from .querygen_risk import risky
 from .querygen_window import Windows
 
@@ -34,6 +35,8 @@ class Query:
     #: Whether ORDER BY determines the whole result.
     ordered: bool = False
     mode: str = "plain"
+    #: The rows after which a cursor or a loop that stops early is closed.
+    fetched: int = 1
 
     def sql(self):
         """The statement, constants marked."""
@@ -47,6 +50,10 @@ class Query:
                 parts.append(f"HAVING {' AND '.join(f'({condition})' for condition in conditions)}")
         return " ".join([*parts, *([f"ORDER BY {self.order}"] if self.order else []), *([self.limit] if self.limit else [])])
 
+    def manner(self):
+        """How it is run, for a report."""
+        return f"{self.mode} {self.fetched}" if self.mode in ("fetch", "loop") else self.mode
+
     def smaller(self):
         """Queries with one part less."""
         for name in ("where", "having", "items"):
@@ -55,7 +62,7 @@ class Query:
                 yield dataclasses.replace(self, **{name: parts[:index] + parts[index + 1:]})
         if self.limit:
             yield dataclasses.replace(self, limit="")
-        if self.order and not self.limit and "DISTINCT ON" not in self.distinct:
+        if self.order and not self.limit and "DISTINCT ON" not in self.distinct and self.mode not in READERS:
             yield dataclasses.replace(self, order="", ordered=False)
         if self.mode != "plain":
             yield dataclasses.replace(self, mode="plain")

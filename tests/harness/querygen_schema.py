@@ -31,6 +31,9 @@ def literal(column, text):
 class Schema:
     """Tables with rows, all of it decided by the seed."""
 
+    #: Conditions of policies and barrier views. Each hides the rows with id % 7 = 3.
+    policies = ("id % 7 IN (TABLE members)", "EXISTS (SELECT FROM members WHERE m = id % 7)", "is_member(id % 7)", "id % 7 <> 3")
+
     def __init__(self, seed):
         self.seed = seed
         self.random = r = random.Random(f"{seed}/tables")
@@ -58,7 +61,7 @@ class Schema:
             AS $$BEGIN ASSERT id::bigint % 7 <> 3, 'leaked ' || id; RETURN true; END$$""")
         for name in (table.name for table in self.tables):
             source = f"{name}_stored"
-            visible = r.choice(("id % 7 IN (TABLE members)", "EXISTS (SELECT FROM members WHERE m = id % 7)", "is_member(id % 7)", "id % 7 <> 3"))
+            visible = r.choice(self.policies)
             self._step(f"ALTER TABLE {name} RENAME TO {source}")
             if r.random() < 0.6:
                 self._step(f"ALTER TABLE {source} ENABLE ROW LEVEL SECURITY; CREATE POLICY p ON {source} USING ({visible})")

@@ -12,8 +12,8 @@ _KEYS = ("kf", "kf", "kf", "km", "id")
 #: The most rows that a subquery may scan in all of its executions on a heap.
 _MAX_SCANNED = 250_000
 _SET_OPERATIONS = ("UNION", "UNION ALL", "EXCEPT", "INTERSECT ALL")
-_TOO_MANY_ROWS = "21000"
-_DIVISION_BY_ZERO = "22012"
+TOO_MANY_ROWS = "21000"
+DIVISION_BY_ZERO = "22012"
 
 
 @dataclass(frozen=True)
@@ -27,7 +27,7 @@ class Outer:
     depth: int = 1
 
 
-def _keys_of(alias):
+def keys_of(alias):
     return tuple((f"{alias}.{name}", name) for name in _KEYS)
 
 
@@ -49,11 +49,11 @@ class Subqueries(Queries):
         """FROM, WHERE and what they offer to subqueries."""
         r = self.random
         table, rows = self._table(), r.choice((30, 60, 150))
-        columns, keys = self._columns("a", table), _keys_of("a")
+        columns, keys = self._columns("a", table), keys_of("a")
         source, where = f"{table.name} a", [f"a.id < {rows}"]
         if r.random() < 0.3:
             other = self._table()
-            columns, keys = columns + self._columns("b", other), keys + _keys_of("b")
+            columns, keys = columns + self._columns("b", other), keys + keys_of("b")
             # When PostgreSQL 18 eliminates a self-join, its grouping sets confuse the columns of both sides.
             partner = "a.id + 1" if other is table else "a.id"
             source += f" {r.choice(('JOIN', 'LEFT JOIN'))} {other.name} b ON b.id = {partner}{r.choice(('', ' AND b.id % 3 = 1'))}"
@@ -120,7 +120,7 @@ class Subqueries(Queries):
         chosen = f"a.id % 30 = {r.randrange(30)}"
         value = r.choice((value, value, f"CASE WHEN {chosen} THEN {value} END", f"(NOT {chosen} OR {value} > 5)",
                           f"coalesce(nullif(a.id, {r.randrange(30)}), {value})"))
-        return Query("failing subquery", [Item("a.id"), Item(value)], scope.source, where, codes=(_TOO_MANY_ROWS, _DIVISION_BY_ZERO))
+        return Query("failing subquery", [Item("a.id"), Item(value)], scope.source, where, codes=(TOO_MANY_ROWS, DIVISION_BY_ZERO))
 
     # Subqueries
 
@@ -157,7 +157,7 @@ class Subqueries(Queries):
         executions = outer.executions * min(rows, table.rows + 1) // 2
         if outer.depth < 3 and executions * self.tables[-1].rows < 4 * _MAX_SCANNED and r.random() < 0.45:
             plain_keys = tuple(key for key in outer.keys if "(" not in key[0])
-            nested = Outer(plain_keys + _keys_of(alias), outer.columns + tuple(inner.columns), executions + 1, outer.depth + 1)
+            nested = Outer(plain_keys + keys_of(alias), outer.columns + tuple(inner.columns), executions + 1, outer.depth + 1)
             conditions.append(self._test(nested))
         return alias, f"FROM {source} WHERE {' AND '.join(conditions)}", inner
 
