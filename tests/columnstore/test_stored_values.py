@@ -9,7 +9,7 @@ from harness.vectorized import PARALLEL, configure, nodes
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not settings.COLUMNAR, reason="needs the extension")]
 
-PARTIAL_READS = ["body IS NOT NULL", "body <> ''", "body = 'short'", "octet_length(body) > 9", "left(body, 2) = 'ab'", "substr(body, 3, 2) > 'a'",
+PARTIAL_READS = ["body IS NOT NULL", "body <> ''", "body = 'short'", "octet_length(body) > 9", "left(body, 2) = 'ab'", "substr(body, 3, 2) = 'ab'",
                  "body IN ('short', '')", "body IS DISTINCT FROM 'short'", "coalesce(body, '') <> ''", "nullif(body, '') IS NULL",
                  "starts_with(body, 'a')", "length(raw) > 9", "raw <> ''", "substring(raw FROM 1 FOR 1) > 'a'", "id < 20 AND body LIKE '%a%' OR id > 900"]
 QUERIES = [*(f"SELECT k, count(*) FROM notes WHERE {condition} GROUP BY k" for condition in PARTIAL_READS),
@@ -61,7 +61,7 @@ def test_fetches_no_more_than_a_sequential_scan(session, scan):
     for sql in QUERIES:
         expected[sql] = run(session, sql)
     ok(session, "RESET orochi.enable_columnar_scan; SET orochi.enable_heap_scan = on")
-    assert all(scan_of_notes(session, sql) == scan for sql in QUERIES[:len(PARTIAL_READS)])
+    assert [sql for sql in QUERIES[:len(PARTIAL_READS)] if scan_of_notes(session, sql) != scan] == []
     for sql in QUERIES:
         rows, blocks = run(session, sql)
         assert rows == expected[sql][0] and blocks <= expected[sql][1], sql

@@ -24,7 +24,7 @@ def test_zone_map_operands(session):
     ok(session, "CREATE DOMAIN positive AS int CHECK (VALUE > 0); CREATE TABLE empty_h (LIKE h) USING heap; CREATE TABLE empty_v (LIKE h) USING columnar")
     configure(session, {"plan_cache_mode": "force_generic_plan"})
     for condition in FAILING:
-        for source in ("empty_$t WHERE", "$t WHERE k IS NULL AND", "$t WHERE k = id AND k <> id AND", "$t WHERE"):
+        for source in ("empty_$t WHERE", "$t WHERE k IS NULL AND", "$t WHERE k > id AND", "$t WHERE"):
             for output in ("count(*)", "*"):
                 outcomes = []
                 for table in "hv":
