@@ -16,3 +16,5 @@ SELECT id % 3, count(*) FROM (SELECT id FROM posts UNION ALL SELECT id FROM comm
 
 SELECT count(*) FROM posts p WHERE CASE WHEN is_private THEN EXISTS (SELECT FROM comments c WHERE c.day = p.day AND c.id < 99) ELSE true END;
 SELECT count(*) FROM posts p WHERE CASE id % 3 WHEN 0 THEN false WHEN 1 THEN CASE WHEN EXISTS (SELECT FROM comments c WHERE c.day = p.day) THEN true END END;
+
+DO $$ BEGIN EXECUTE 'EXPLAIN (VERBOSE) SELECT id FROM posts UNION ALL SELECT id FROM comments ORDER BY 1 LIMIT 1'; END $$;

@@ -50,6 +50,10 @@ pub unsafe fn add_paths(root: *mut PlannerInfo, input: *mut RelOptInfo, output: 
     if !settings::enable_vectorized_execution() || root.sort_pathkeys.is_null() {
         return;
     }
+    // The columns of a set operation belong to no relation, and EXPLAIN can trace them only through PostgreSQL's nodes.
+    if !root.query().setOperations.is_null() {
+        return;
+    }
     let Some(limit) = limit(root).filter(|_| !row_order::observes_ties(root)) else { return };
     let (query, target) = (root.query(), root.upper_target(pg_sys::UpperRelationKind::UPPERREL_ORDERED));
     let partial = batch_source(nodes!(input.partial_pathlist));
