@@ -194,9 +194,9 @@ def test_small_refresh_waits_for_scans(maintained):
 
 
 def test_segment_is_refreshed_when_it_has_filled_up(maintained):
-    create_covered(maintained, "fillfactor = 10", rows=11000)
+    create_covered(maintained, "fillfactor = 10", rows=12000)
     assert 950 < blocks(maintained) < 1024
-    change(maintained, insert("t", 11001, 14000))
+    change(maintained, insert("t", 12001, 15000))
     process.wait_until(lambda: coverage(maintained) == 1, 120, "the job covers both segments")
 
 
