@@ -18,7 +18,7 @@ from .server import Server
 
 FILES = Path(__file__).parents[1] / "files"
 #: Each release adds samples of its new formats.
-SCRIPTS = ("cluster-0.3.0.sql", "cluster-0.4.0.sql", "cluster-0.5.0.sql")
+SCRIPTS = ("cluster-0.3.0.sql", "cluster-0.4.0.sql", "cluster-0.5.0.sql", "cluster-0.6.0.sql")
 #: A database on node 2 without the extension. Node 1 mirrors its table `mirrored`.
 MIRROR_SOURCE = "source"
 #: The first is distributed; the second exists on node 1 only.
@@ -74,6 +74,13 @@ def _create_mirror(target, source):
     await_mirror(target)
 
 
+def _is_covered(server, database):
+    """Another session's snapshot can keep CREATE INDEX from marking the blocks all-visible."""
+    indexes = "pg_class c JOIN pg_am a ON a.oid = relam AND amname = 'columnstore'"
+    server.psql(f"VACUUM indexed, indexed_codes; SELECT orochi.columnstore_refresh(c.oid) FROM {indexes}", database)
+    return server.scalar(f"SELECT bool_and(coverage = 1) FROM {indexes}, LATERAL orochi.columnstore_status(c.oid)", database=database) == "t"
+
+
 def save(version):
     with _cluster_and_store(scratch.installation()) as (cluster, store), tarfile.open(FILES / f"cluster-{version}.tar.xz", "w:xz", preset=9) as archive:
         first = cluster.start().servers[0]
@@ -85,6 +92,7 @@ def save(version):
             for script in SCRIPTS:
                 first.psql((FILES / script).read_text(), database)
             process.wait_until(lambda database=database: first.query("TABLE ingested", database=database), 60, "the pipeline loads its message")
+            process.wait_until(lambda database=database: _is_covered(first, database), 60, "the columnstore indexes cover their tables", 0.5)
         process.wait_until(lambda: sum("/holders/" in key for key in store.stored()) == len(DATABASES), 180, "the holder lists are written", 1)
         # Discarding the WAL keeps the archive small, and is only possible before there is a standby or a replication slot.
         for server in cluster.servers:

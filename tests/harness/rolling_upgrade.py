@@ -19,7 +19,9 @@ from .server import Installation
 from .session import connect
 
 #: Those that scripts/build-previous knows, newest first.
-RELEASES = ("0.5.0", "0.4.0", "0.3.0")
+RELEASES = ("0.6.0", "0.5.0", "0.4.0", "0.3.0")
+#: That of this release. Not every release raises it.
+CLUSTER_VERSION = "4"
 TIMEOUT = 180
 TABLES = ("orders", "facts", "readings", "kinds")
 #: Each write stores a row for each key, and so reaches all nodes.
@@ -117,8 +119,7 @@ class _Upgrade:
             with self.step(f"ALTER EXTENSION on node {primary.node}"):
                 process.wait_until(lambda primary=primary: _update_extension(primary), TIMEOUT, "the extension is updated", 1)
         with self.step("finalize_upgrade()"):
-            (before,), = self.machines.query("SELECT orochi.cluster_version()")
-            assert int(self.machines.query("SELECT orochi.finalize_upgrade()")[0][0]) > int(before)
+            assert self.machines.query("SELECT orochi.finalize_upgrade()") == [(CLUSTER_VERSION,)]
 
     def verify(self):
         """Every node sees each acknowledged write once and whole, and no write that has failed."""

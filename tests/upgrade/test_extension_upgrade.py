@@ -13,7 +13,7 @@ from harness.session import ok
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
 FILES = Path(__file__).parents[1] / "files"
-RELEASED = ["0.1.0", "0.2.0-dev", "0.3.0", "0.4.0", "0.5.0"]
+RELEASED = ["0.1.0", "0.2.0-dev", "0.3.0", "0.4.0", "0.5.0", "0.6.0"]
 WITH_CLUSTERS = RELEASED[1:]
 TABLES = ["wide", "wide_rows", "wide_sorted", "t", "m", "s"]
 
@@ -45,7 +45,7 @@ def test_catalog(server, database, old_script):
         server.query("DROP DATABASE old WITH (FORCE)")
 
 
-@pytest.mark.slow(unless="0.5.0")
+@pytest.mark.slow(unless="0.6.0")
 @pytest.mark.parametrize("old_script", WITH_CLUSTERS, indirect=True)
 def test_update_records_node_identity(make_server, old_script):
     """A cluster works before the update, and pg_upgrade may follow it at once."""

@@ -29,10 +29,12 @@ RELEASED_SQL = {
     "tests/files/orochi--0.3.0.sql": "b2bce1334dc8af03f33bbb260ba9cc20268f42b26c8aeb96cc5e44e16415ae55",
     "tests/files/orochi--0.4.0.sql": "089ffbf406f29f433ab4a5eb0b3a94e38d0d38aedfe7e86ccc1f8a845a2ef04b",
     "tests/files/orochi--0.5.0.sql": "e09b52613b7bde42abc492324537ae352d839f208007727b919a8cb9e620df6c",
+    "tests/files/orochi--0.6.0.sql": "3e979bab6dbddb2897e2d8e610d8db7dcc150f8ba96e0701633ba9419dea77bf",
     "sql/orochi--0.1.0--0.2.0-dev.sql": "a2d2546341e8239a578dfea763420f1555eb3507f0e3abf2ae06bac61563d8e7",
     "sql/orochi--0.2.0-dev--0.3.0.sql": "3e0b21a9caf2bbbae57c7c564233d28f3e98336b2c920ea38236438ee11c9b1e",
     "sql/orochi--0.3.0--0.4.0.sql": "073970ce795fa96359ebc10055371128515718b9a8272976c70cfe981bf1b136",
     "sql/orochi--0.4.0--0.5.0.sql": "fa3ce2be2cd458e3aee7c14498253feeb6349c55d473f23b0323ce77e171c1ba",
+    "sql/orochi--0.5.0--0.6.0.sql": "62f65f4a26963b9764bb32b90353f6f9992ff221cf7b19c3b5c7458d04fc7e0d",
 }
 
 
