@@ -109,7 +109,7 @@ def test_uninstalling_keeps_all_rows(host):
     # The copy's own pg_config comes first, so that only its links are removed.
     assert shell(host, "pg_config --pkglibdir").stdout.strip() == str(files.libdir)
     subprocess.run(["sh", "-ec", removal], env={"PATH": f"{files.bindir}:/usr/bin:/bin"}, check=True)
-    assert not [path for directory in (files.bindir, files.libdir, files.sharedir) for path in directory.rglob("orochi*") if "previous" not in path.name]
+    assert not [path for directory in (files.bindir, files.libdir, files.sharedir) for path in directory.rglob("orochi*")]
     check_plain(host.restart(), TABLES)
     assert host.query("SELECT (SELECT sum(n) FROM daily), (SELECT sum(n) FROM weekly)") == [("2000", "2000")]
 
@@ -165,5 +165,6 @@ def test_restoring_without_orochi(installation, host, nodes):
         shell(host, restore, SERVER=host.dsn())
         compare(host, TABLES)
         assert host.query("SELECT count(*) FROM pg_constraint WHERE contype = 'p' AND conrelid = ANY ('{indexed,sharded,history}'::regclass[])") == [("3",)]
-        errors = shell(host, other_errors).stdout
-        print(errors)
+        errors = {line.partition("ERROR:  ")[2] for line in shell(host, other_errors).stdout.splitlines()}
+        skipped = ("_daily_query", "daily", "_weekly_query", "weekly", "readings_id_at_idx")
+        assert errors == {f'relation "public.{name}" does not exist' for name in skipped}
