@@ -6,6 +6,8 @@ from pathlib import Path
 from .common import Failure, Json, quote
 
 CLUSTER = "orochi_cluster"
+#: Makes max_connections the default of max_prepared_transactions, so that the server can become a node without a restart.
+EXPECTED = "orochi_cluster.expected"
 #: A connection to a vanished host fails within half a minute.
 KEEPALIVES = {"keepalives_idle": 10, "keepalives_interval": 5, "keepalives_count": 3}
 #: A standby cannot replay WAL while one of these is lower than on its primary. The values are pg_controldata's names.

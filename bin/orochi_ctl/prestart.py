@@ -8,7 +8,7 @@ from pathlib import Path
 from .common import Failure, say
 from .configuration import configure, read_settings, with_includes
 from .deployment import ETC
-from .members import CLUSTER, REPLAY_LIMITS, refuse_during_restore, removal_marker
+from .members import CLUSTER, EXPECTED, REPLAY_LIMITS, refuse_during_restore, removal_marker
 from .ownership import check_stopped
 from .programs import Instance
 from .rejoin import Rejoin
@@ -16,8 +16,6 @@ from .replacement import WATCH_INTERVAL, check_start
 
 #: Tells the server that it may shut down for a repair, because prestart runs before it is restarted.
 SUPERVISED = "pgsql_tmp.prestart"
-#: Makes max_connections the default of max_prepared_transactions, so that the server can become a node without a restart.
-EXPECTED = "orochi_cluster.expected"
 #: Seconds between a supervisor's attempts to start a removed server.
 REMOVED_DELAY = 60
 

@@ -24,6 +24,7 @@ from .configuration import RECOVERY_DEFAULTS, configure
 from .deployment import USER, environment_with
 from .files import remove, walk, write
 from .generations import DISABLED_SETTINGS
+from .members import EXPECTED
 from .ownership import declared_location, tablespaces_of
 from .programs import Instance, Programs, lock
 from .progress import progress
@@ -265,6 +266,9 @@ def stage(config: BackupConfig, point: Point, position: Position, backup: Backup
             recovery.download(repository, tablespaces)
             recovery.replay(destination.statements, quarantine.PAUSE if destination.is_copy else "")
         configure(data / "postgresql.auto.conf", destination.settings)
+        # The backup may be older than the cluster.
+        if len(point.positions) > 1:
+            write(data / EXPECTED, "")
         if destination.is_copy:
             isolate_copy(data, config)
     finally:

@@ -54,7 +54,7 @@ def prepare_machine(machine):
     machine.install()
     lines = ["shared_preload_libraries = orochi", "fsync = off", "shared_buffers = 32MB", "unix_socket_directories = '/run/postgresql'", "archive_mode = on",
              "archive_command = 'true'", "listen_addresses = '*'", f"orochi.advertise_host = '{machine.host}'", "hba_file = '/etc/postgresql/hba.conf'",
-             "max_worker_processes = 24", "wal_log_hints = on"]
+             "max_worker_processes = 24", "wal_log_hints = on", "max_prepared_transactions = 100"]
     machine.file("/etc/postgresql/db.conf").write_text("".join(f"{line}\n" for line in lines))
     machine.file("/etc/postgresql/hba.conf").write_text("local all,replication all trust\nhost all,replication all samenet trust\n")
     machine.run("chmod 644 /etc/postgresql/*; install -d -o postgres /var/lib/postgresql/disk")
