@@ -255,9 +255,15 @@ impl Estimator {
         let scanned = (!subqueries.in_filter.is_empty() && is_tested_first).then(|| self.scanned_size(plan)).flatten();
         let tested = scanned.map_or(returned, |(_, rows)| rows);
         let filter = self.subplans(&subqueries.in_filter, loops * tested);
-        let output = self.subplans(&subqueries.in_output, loops * returned);
+        // The arguments of aggregates are computed for each input row.
+        let is_in_aggregate = |node: NodeRef| node.as_aggref().is_some() && node.has_subplans();
+        let aggregates_subplans = !subqueries.in_output.is_empty()
+            && nodes!(plan.targetlist).iter().any(|output| output.contains(&mut |node| is_in_aggregate(node)));
+        let input = field!(plan.lefttree).filter(|_| aggregates_subplans);
+        let computed = input.map_or(returned, |input| cost.rows(input));
+        let output = self.subplans(&subqueries.in_output, loops * computed);
         cost.startup += once;
-        cost.total += once + tested * filter + returned * output;
+        cost.total += once + tested * filter + computed * output;
         cost.per_row += filter + output;
     }
 
