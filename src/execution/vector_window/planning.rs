@@ -82,7 +82,7 @@ fn windows(root: Planner, mut path: Ref<Path>) -> Option<(Vec<Window>, bool)> {
                 // Arguments are evaluated for whole batches, and those of aggregates regardless of the frames.
                 let is_aggregate = !matches!(function, Function::Value(_));
                 let has_extra_rows = stops_early || is_aggregate && !Bound::includes_current_row(frame);
-                (!has_extra_rows || !operand_can_fail(call.node(), &input.target().expressions())).then_some(function)
+                (!has_extra_rows || !operand_can_fail(*call, &input.target().expressions())).then_some(function)
             };
             calls.iter().map(vectorized).collect()
         });
@@ -117,12 +117,15 @@ fn may_stop_early(root: Planner) -> bool {
     })
 }
 
-/// Whether an operand of a node can raise an error. `inputs` are computed below the window.
-fn operand_can_fail(node: NodeRef, inputs: &[NodeRef]) -> bool {
-    node.any_child(&mut |operand| {
-        !inputs.iter().any(|input| input.equals(operand))
-            && (infallible::can_fail(operand) || operand_can_fail(operand, inputs))
-    })
+/// Whether an argument or the FILTER of a call can raise an error. From 17 on, its run conditions are children too, and must not count.
+fn operand_can_fail(call: Ref<WindowFunc>, inputs: &[NodeRef]) -> bool {
+    children!(call.args).into_iter().chain(child!(call.aggfilter)).any(|operand| can_fail(operand, inputs))
+}
+
+/// `inputs` are computed below the window.
+fn can_fail(node: NodeRef, inputs: &[NodeRef]) -> bool {
+    !inputs.iter().any(|input| input.equals(node))
+        && (infallible::can_fail(node) || node.any_child(&mut |operand| can_fail(operand, inputs)))
 }
 
 /// PostgreSQL restricts window functions to the leader, because processes could order peers differently. That does not matter if each
