@@ -168,9 +168,9 @@ pub fn string_cost(expressions: NodeList) -> f64 {
         let is_costly = match node.view() {
             View::OpExpr(call) | View::DistinctExpr(call) | View::NullIfExpr(call) => {
                 let equalities = [pg_sys::F_TEXTEQ, pg_sys::F_TEXTNE, pg_sys::F_BPCHAREQ, pg_sys::F_BPCHARNE];
-                call.inputcollid.is_valid() && !equalities.contains(&call.opfuncid.to_u32())
+                call.inputcollid.is_valid() && !equalities.contains(&call.opfuncid.to_u32()) && node.has_columns()
             }
-            View::FuncExpr(call) => call.inputcollid.is_valid(),
+            View::FuncExpr(call) => call.inputcollid.is_valid() && node.has_columns(),
             // Most lookups of a policy or a short list hit the result cache.
             View::SubPlan(plan) => !plan.useHashTable || plan.startup_cost > SMALL_SUBPLAN_COST,
             _ => false,
