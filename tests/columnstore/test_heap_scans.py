@@ -172,7 +172,7 @@ def test_segment_that_exceeds_a_stripe(session):
         INSERT INTO wide SELECT g, string_agg(encode(sha512((g * 9000 + n)::text::bytea), 'base64'), '')
         FROM generate_series(1, 400) g, generate_series(1, 8000) n GROUP BY g""")
     vacuum(session, "wide")
-    ok(session, "CREATE INDEX ON wide USING columnstore (id, body); SET orochi.enable_heap_scan = on")
+    ok(session, "SET maintenance_work_mem = '1GB'; CREATE INDEX ON wide USING columnstore (id, body); SET orochi.enable_heap_scan = on")
     (coverage, refreshable), = ok(session, "SELECT coverage, refreshable_blocks FROM orochi.columnstore_status('wide')")
     assert 0 < float(coverage) < 1 and refreshable == "0"
     same(session, "SELECT count(*), sum(id), sum(hashtext(body)) FROM wide")

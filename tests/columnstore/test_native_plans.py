@@ -88,7 +88,7 @@ def test_first_statement_of_a_session_and_new_indexes(server, database, session)
     lookup = "SELECT o.id, p.total FROM orders o JOIN orders p ON p.id = o.parent WHERE o.shop = 9"
     other = server.connect(database, options={"max_parallel_workers_per_gather": 0})
     assert is_native(other, lookup)
-    ok(session, "CREATE TABLE later AS SELECT id, shop FROM orders")
+    ok(session, "CREATE TABLE later AS SELECT g AS id, g % 10 AS shop FROM generate_series(1, 20000) g")
     assert is_native(other, "SELECT shop, count(*) FROM later GROUP BY shop")
     await_older_snapshots(session)
     ok(session, "CREATE INDEX ON later USING columnstore (shop)")
