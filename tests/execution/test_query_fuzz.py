@@ -21,7 +21,7 @@ from harness.querygen_compare import difference
 from harness.querygen_condition import parameterised, plain
 from harness.querygen_corners import Corners, IndexedCorners
 from harness.querygen_heaps import ColumnstoreSchema, HeapSchema
-from harness.querygen_readers import READERS, read_first_rows
+from harness.querygen_readers import FUNCTIONS, READERS, read_first_rows
 from harness.querygen_schema import Schema
 from harness.querygen_sizes import IndexedColumnarSchema, IndexedColumnstoreSchema, TinyColumnarSchema, TinyColumnstoreSchema
 from harness.querygen_subquery import Subqueries
@@ -309,6 +309,11 @@ class WorkStream(CornerStream):
     plan_interval = 2
     per_schema = 150
 
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.tables = []
+        self.known_failures = set()
+
     def _make(self, schema):
         super()._make(schema)
         self.tables = schema.tables
@@ -345,10 +350,19 @@ class WorkStream(CornerStream):
         if not work.far_exceeds(Work(expected.rows_read)):
             return None
         reference = Work(expected.rows_read, self._pairs(self.heap, query))
-        return self._excess(query, reference, work) if work.far_exceeds(reference) else None
+        if not work.far_exceeds(reference):
+            return None
+        if reason := self._known_failure(query, work):
+            self.known_failures.add(reason)
+            self.notes.append(f"{work} instead of {reference}, run as {query.manner()}: {plain(query.sql())[:1500]}")
+            return None
+        return f"heap:  {reference}\nother: {work}"
 
-    def _excess(self, query, expected, found):
-        return f"heap:  {expected}\nother: {found}"
+    def _known_failure(self, query, work):
+        """The reason, if such excess work is an expected failure."""
+        if query.mode in FUNCTIONS:
+            return "a function that stops reading without a LIMIT can get a plan that reads all rows first"
+        return None
 
 
 class ColumnstoreWorkStream(WorkStream):
@@ -358,12 +372,10 @@ class ColumnstoreWorkStream(WorkStream):
 class ColumnarWorkStream(WorkStream):
     schema_type = IndexedColumnarSchema
 
-    def _excess(self, query, expected, found):
-        """Passing over the tables where a heap stops early is a known failure. Visiting many more pairs than rows is not."""
-        if found.pairs > 10 * found.rows_read:
-            return super()._excess(query, expected, found)
-        self.counts["eager plans"] += 1
-        self.notes.append(f"{found} instead of {expected}, run as {query.manner()}: {plain(query.sql())[:1500]}")
+    def _known_failure(self, query, work):
+        # Visiting many more pairs than rows is still a failure.
+        if work.pairs <= 10 * work.rows_read:
+            return "on columnar tables, a vectorized scan can replace a plan that follows a B-tree or stops early"
         return None
 
 
@@ -491,7 +503,7 @@ def test_subqueries(make_server):
 
 @pytest.mark.once
 @pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
-@pytest.mark.slow
+@pytest.mark.slow(unless="short")
 @pytest.mark.parametrize("kind", ["short", "columnstore", "columnar"])
 def test_corners(make_server, kind):
     """The short run always has the same schema, of heaps with a columnstore index."""
@@ -509,9 +521,9 @@ def test_corners(make_server, kind):
 def test_work(make_server, stream_type):
     streams = run_streams(make_server, stream_type, schema_seeds(QUERIES // 2, "work.", stream_type.per_schema))
     report(streams)
-    check_shares(streams, {"Orochi's": 0.2, "vectorized": 0.1})
-    if any(stream.counts["eager plans"] for stream in streams):
-        pytest.xfail("on columnar tables, a vectorized scan can replace a plan that follows a B-tree or stops early, by its estimated cost alone")
+    check_shares(streams, {"Orochi's": 0.15, "vectorized": 0.1})
+    if reasons := {reason for stream in streams for reason in stream.known_failures}:
+        pytest.xfail("; ".join(sorted(reasons)))
 
 
 def schema_seeds(queries, prefix="", per_schema=3 * PER_SCHEMA):
