@@ -184,9 +184,10 @@ pub fn reads_rows(plan: Ref<Plan>) -> bool {
     match children.peek() {
         Some(_) => children.any(reads_rows),
         None => match plan.view() {
-            // SAFETY: the methods of a custom scan are static, and have a terminated name.
             PlanView::CustomScan(scan) => {
-                [HEAP_SCAN, COLUMNSTORE_SCAN].contains(&unsafe { CStr::from_ptr((*scan.methods).CustomName) })
+                // SAFETY: the methods of a custom scan are static, and have a terminated name.
+                let name = unsafe { CStr::from_ptr((*scan.methods).CustomName) };
+                [HEAP_SCAN, COLUMNSTORE_SCAN].contains(&name)
             }
             _ => true,
         },
