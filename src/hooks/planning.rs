@@ -268,12 +268,13 @@ impl Call {
             let native = if is_simple { self.pass_on() } else { self.plan_chunk_scans() };
             heap_planning::plan_natively(false);
             let reads_columnar_tables = note_scans(false);
-            if !reads_columnar_tables && !native_plan::may_be_improved(native, self.is_cursor()) {
+            let stops_early = native_plan::may_stop_early(Ref::of(copy), Ref::of(native), self.options);
+            if !reads_columnar_tables && !native_plan::may_be_improved(native, stops_early) {
                 return native;
             }
             let rival = if reads_columnar_tables { std::ptr::null_mut() } else { native };
             let own = Self { query: copy, ..self }.plan_cheapest_form(is_simple, rival);
-            let is_better = reads_columnar_tables || native_plan::is_replaced_by(native, own, self.is_cursor());
+            let is_better = reads_columnar_tables || native_plan::is_replaced_by(native, own, stops_early);
             if is_better { own } else { native }
         }
     }

@@ -16,10 +16,10 @@ use crate::pg::pg_sys::{Join, Limit, NestLoop, Plan, PlannedStmt, Scan, SubPlan}
 const FILTER_ERROR: f64 = 4.0;
 
 /// Index entries are counted up to the price `budget`.
-pub fn least_cost(statement: Ref<PlannedStmt>, is_cursor: bool, budget: f64) -> f64 {
+pub fn least_cost(statement: Ref<PlannedStmt>, stops_early: bool, budget: f64) -> f64 {
     let Some(top) = field!(statement.planTree) else { return 0.0 };
     let cost = Estimator { statement, budget }.node(top, 1.0);
-    if is_cursor { cost.of_first(1.0) } else { cost.total }
+    if stops_early { cost.of_first(1.0) } else { cost.total }
 }
 
 /// One execution of a node and its inputs.

@@ -7,6 +7,7 @@
 mod index_scans;
 mod least_cost;
 
+use super::early_stop::Reader;
 use crate::columnstore::am;
 use crate::execution::lookup_cost::{self, PLANNING_COST};
 use crate::execution::settings;
@@ -65,12 +66,27 @@ pub fn is_needed(statement: Ref<Query>) -> bool {
     is_indexed && settings::enable_columnar_scan() && !settings::enable_heap_scan()
 }
 
+/// Whether the reader may want only the first row of the plan. SELECT INTO needs no LIMIT for that, but is pointless without an order.
+#[inline]
+pub fn may_stop_early(statement: Ref<Query>, native: Ref<PlannedStmt>, options: i32) -> bool {
+    match Reader::of(native, options) {
+        Reader::Complete => false,
+        Reader::Unknown => {
+            !statement.sortClause.is_null()
+                && !statement.is_grouped()
+                && !statement.hasWindowFuncs
+                && statement.distinctClause.is_null()
+        }
+        Reader::Cursor => true,
+    }
+}
+
 /// Whether another plan could repay its planning.
 ///
 /// # Safety
 /// `native` must be a finished plan, whose locks are held.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn may_be_improved(native: *mut PlannedStmt, is_cursor: bool) -> bool {
+pub unsafe extern "C-unwind" fn may_be_improved(native: *mut PlannedStmt, stops_early: bool) -> bool {
     // SAFETY: a finished plan is well-formed, and is only read.
     let native = unsafe { Ref::of(native) };
     let tables = native.entries().filter(|entry| entry.is_relation()).count();
@@ -78,8 +94,8 @@ pub unsafe extern "C-unwind" fn may_be_improved(native: *mut PlannedStmt, is_cur
         return false;
     }
     let negligible = lookup_cost::negligible(tables);
-    let estimated = least_cost(native, is_cursor, 0.0);
-    !is_lazy(native, estimated) || estimated > negligible && least_cost(native, is_cursor, negligible) >= negligible
+    let estimated = least_cost(native, stops_early, 0.0);
+    !is_lazy(native, estimated) || estimated > negligible && least_cost(native, stops_early, negligible) >= negligible
 }
 
 /// Whether Orochi's plan of a statement replaces PostgreSQL's.
@@ -90,7 +106,7 @@ pub unsafe extern "C-unwind" fn may_be_improved(native: *mut PlannedStmt, is_cur
 pub unsafe extern "C-unwind" fn is_replaced_by(
     native: *mut PlannedStmt,
     own: *mut PlannedStmt,
-    is_cursor: bool,
+    stops_early: bool,
 ) -> bool {
     // SAFETY: finished plans are well-formed and have a top node. They are only read.
     let (native, own, avoids_disabled_node) = unsafe {
@@ -98,11 +114,11 @@ pub unsafe extern "C-unwind" fn is_replaced_by(
         (Ref::of(native), Ref::of(own), avoids_disabled_node)
     };
     // The planner has compared Orochi's paths with PostgreSQL's eager ones already.
-    if avoids_disabled_node || !is_lazy(native, least_cost(native, is_cursor, 0.0)) {
+    if avoids_disabled_node || !is_lazy(native, least_cost(native, stops_early, 0.0)) {
         return true;
     }
-    let cost = least_cost(own, is_cursor, 0.0);
-    cost < least_cost(native, is_cursor, cost * COUNTED_SHARE)
+    let cost = least_cost(own, stops_early, 0.0);
+    cost < least_cost(native, stops_early, cost * COUNTED_SHARE)
 }
 
 fn planned_cost(plan: Ref<PlannedStmt>) -> f64 {
