@@ -18,7 +18,8 @@ MOVED = ("moved_hypertable", "moved_sharded", "moved_sharded_hypertable")
 TABLES_OF = {"0.2.0-dev": TABLES, "0.3.0": (*TABLES, "single_shard", "readings", *MOVED)}
 TABLES_OF["0.4.0"] = (*TABLES_OF["0.3.0"], "unsharded")
 TABLES_OF["0.5.0"] = (*TABLES_OF["0.4.0"], "packed")
-CLUSTER_VERSION_OF = {"0.2.0-dev": "1", "0.3.0": "1", "0.4.0": "2", "0.5.0": "3"}
+TABLES_OF["0.6.0"] = (*TABLES_OF["0.5.0"], "indexed", "tucked")
+CLUSTER_VERSION_OF = {"0.2.0-dev": "1", "0.3.0": "1", "0.4.0": "2", "0.5.0": "3", "0.6.0": "4"}
 DAILY = "SELECT date_trunc('day', at), count(*), sum(id), max(word) FROM expected GROUP BY 1 ORDER BY 1"
 DAILY_BY_ID = "SELECT date_trunc('day', at), id, word FROM expected ORDER BY 1, 2"
 AGGREGATES = {"daily": DAILY, "moved_daily": DAILY, "moved_sharded_daily": DAILY_BY_ID}
@@ -118,6 +119,20 @@ def use_data_since_0_5(session):
     ok(session, "VACUUM packed_keys")
 
 
+def use_data_since_0_6(session, is_untouched):
+    status = "SELECT covered_blocks = blocks FROM orochi.columnstore_status('indexed_codes')"
+    assert not is_untouched or ok(session, status) == [("t",)]
+    for step in ("SELECT", "UPDATE indexed_codes SET code = code WHERE id < 200", "VACUUM indexed_codes", "SELECT orochi.columnstore_refresh('indexed_codes')"):
+        ok(session, step)
+        assert not ok(session, "SELECT problem FROM unnest('{indexed,indexed_codes}'::regclass[]) name, orochi.columnstore_check(name)"), step
+        for query in ("TABLE {} ORDER BY id", "SELECT count(*), max(code), sum(amount) FROM {} WHERE code LIKE '%a%'"):
+            rows = ok(session, query.format("new_codes"))
+            assert ok(session, query.format("indexed_codes")) == ok(session, query.format("stored_codes")) == rows, step
+    assert "seekable-fsst" in str(ok(session, "SELECT encodings FROM orochi.columnar_stats('stored_codes')"))
+    schemas = "SELECT DISTINCT relnamespace::regnamespace FROM orochi.show_chunks('tucked') chunk JOIN pg_class ON oid = chunk"
+    assert ok(session, schemas) == [("parts",)]
+
+
 def use_mirror(target, source, turn):
     """The mirror continues from its saved position, without copying a row again."""
     untouched = "SELECT xmin, ctid FROM mirrored WHERE id = 1"
@@ -170,7 +185,7 @@ def test_upgrade_in_place(postgres_15, copies, released):
             use_statement_with_parts(cluster.servers[0])
             if released >= "0.4.0":
                 use_mirror(*cluster.servers[:2], turn)
-            if version == released >= "0.4.0":
+            if version == released and CLUSTER_VERSION_OF[released] in ("2", "3"):
                 assert perform(sessions[0], "SELECT orochi.finalize_upgrade()").error[0] == "55000"
             for session in sessions:
                 assert ok(session, VERSION) == [(version,)]
@@ -181,6 +196,8 @@ def test_upgrade_in_place(postgres_15, copies, released):
                     use_data_since_0_4(session, turn)
                 if released >= "0.5.0":
                     use_data_since_0_5(session)
+                if released >= "0.6.0":
+                    use_data_since_0_6(session, is_untouched=version == released)
                 ok(session, "ALTER EXTENSION orochi UPDATE")
             cluster.query("ALTER EXTENSION orochi UPDATE", node=2)
             assert cluster.query("TABLE sharded ORDER BY id", node=2) == cluster.query("TABLE expected ORDER BY id")
