@@ -109,7 +109,8 @@ def test_changes_during_the_copy_reach_their_shards(nodes, session, kind):
     compare(nodes, session, 6)
 
 
-@pytest.mark.parametrize("is_local", [True, pytest.param(False, marks=slow)])
+@slow
+@pytest.mark.parametrize("is_local", [True, False])
 def test_writers_see_no_errors(nodes, session, is_local):
     accounts = settings.size(1000, 2_500_000)
     ok(session, LOCAL_LEDGER.format(accounts=accounts))

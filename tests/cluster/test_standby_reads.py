@@ -137,7 +137,7 @@ def stalled(machines, reader):
         yield future
 
 
-@pytest.mark.slow(unless="error")
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["none", "error", "exit"])
 def test_results_equal_those_of_plain_tables(machines, reader, fault):
     """The standby of node 3 fails after it has returned some rows."""

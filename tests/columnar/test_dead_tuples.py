@@ -83,7 +83,7 @@ def test_selective_scans_ignore_other_tombstones(make_server):
     assert ok(session, query) == expected
 
 
-@pytest.mark.slow(unless="^id$")
+@pytest.mark.slow
 @pytest.mark.parametrize("order", ["id", "id DESC", "k"])
 def test_selective_scans_share_known_tombstones(make_server, order):
     """Each scan updates a part of the session's cache, which later scans of other parts and parallel workers use."""

@@ -70,6 +70,7 @@ def test_fetches_no_more_than_a_sequential_scan(session, scan):
         assert run(session, sql)[0] == expected[sql][0], sql
 
 
+@pytest.mark.gate
 def test_stored_form(session):
     ok(session, """CREATE VIEW bodies AS SELECT k, body FROM notes OFFSET 0;
         CREATE FUNCTION bytes(value text) RETURNS int LANGUAGE sql AS 'SELECT PG_COLUMN_SIZE(value)';

@@ -73,6 +73,7 @@ def test_range_operands(session):
         check_same(session, f"SELECT count(*), sum(id) FROM $t a WHERE {test} (SELECT FROM $t b WHERE b.id < a.id AND b.id > a.id - 900 / (a.id - 1))")
 
 
+@pytest.mark.gate
 def test_readers_that_stop(session):
     make_twins(session, "SELECT g AS id FROM generate_series(1, 12000) g")
     for number, query in enumerate(("SELECT sum(1 / (id - 500)) OVER (ORDER BY id) FROM $t", "SELECT id FROM $t WHERE 1 / (id - 500) = 0")):

@@ -18,7 +18,7 @@ def other_streams(pair):
 
 
 @pytest.mark.parametrize(("obstacle", "change", "repair", "sqlstate"), [
-    pytest.param("CREATE VIEW own AS TABLE t", "ALTER TABLE t DROP v", "DROP VIEW own", "2BP01", marks=pytest.mark.gate, id="view"),
+    pytest.param("CREATE VIEW own AS TABLE t", "ALTER TABLE t DROP v", "DROP VIEW own", "2BP01", id="view"),
     pytest.param("CREATE UNIQUE INDEX own ON t (v)", "INSERT INTO t VALUES (2, 1)", "DROP INDEX own", "23505", id="row"),
     pytest.param("SELECT", "CREATE EXTENSION citext; ALTER TABLE t ADD c citext", "CREATE EXTENSION citext", "55000", id="type"),
 ])

@@ -83,6 +83,7 @@ def differing(session, kind, statements):
 
 
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.gate
 def test_lateral_joins(session, kind):
     """An aggregate's row survives a RIGHT or FULL JOIN without left rows."""
     own = "users u JOIN LATERAL (SELECT count(*) AS n FROM visits WHERE owner = u.id) own ON own.n > {}"
