@@ -233,7 +233,7 @@ fn path(root: Planner, rel: PlannerRel, workers: i32, index: Option<IndexUse>, c
     path.imitate(model);
     set!(
         path,
-        base.path.total_cost = read + computing * scanned,
+        base.path.total_cost = read + computing * scanned + rel.tuples * share * decoding,
         batch_cost = read + rel.tuples * share * (deforming + decoding + filtering + strings),
         batches = can_project(clauses),
         target = vectorizable(rel.target())
@@ -248,7 +248,8 @@ fn decoding_cost(root: Planner, clauses: NodeList) -> f64 {
             && root.distinct_estimate(*column).0 > DICTIONARY_VALUES
     };
     let mut columns = Vec::new();
-    for clause in clauses.iter() {
+    // The cost of a string function includes decoding.
+    for clause in clauses.iter().filter(|clause| string_cost(NodeList::of([*clause])) == 0.0) {
         for column in clause.pull_columns(PVC_RECURSE_PLACEHOLDERS).iter() {
             column.intern(&mut columns);
         }

@@ -75,11 +75,12 @@ impl Lookup<'_> {
         // The plan does not say how many entries a filter rejects.
         let is_filtered = !plan.qual.is_null() || scan.as_ref().is_some_and(has_inner_conditions);
         let is_repeated = scan.as_ref().is_some_and(|scan| scan.conditions().iter().any(has_parameter));
-        let estimate = match (is_filtered, is_repeated) {
+        let of_key = scan.as_ref().and_then(|scan| self.price_of_key(scan, reads_heap));
+        let estimate = of_key.unwrap_or_else(|| match (is_filtered, is_repeated) {
             (false, _) => lookup_cost::of_scan(planned, rows),
             (true, false) => lookup_cost::of_adjacent_rows(planned),
             (true, true) => lookup_cost::of_scan(planned, rows.max(planned / costs::random_page_cost())),
-        };
+        });
         match self.entries(scan.as_ref(), reads_heap) {
             Entries::Estimated(share) => Price { cost: estimate * share, share },
             Entries::Counted(count) => {
@@ -91,6 +92,21 @@ impl Lookup<'_> {
                 Price { cost: (planned * discount).max(lookup_cost::of_scan(planned, rows)), share: 1.0 }
             }
         }
+    }
+
+    /// The price for an average value, if the scan's only condition is an equality with a parameter.
+    ///
+    /// PostgreSQL charges a loop only once for each page, although each visit takes about as long as the first.
+    fn price_of_key(&self, scan: &PlannedScan, reads_heap: bool) -> Option<f64> {
+        let [key] = scan.conditions() else { return None };
+        if !key.is_equality || !has_parameter(key) {
+            return None;
+        }
+        let skew = skew_of(self.table.rel(), scan.index(), key.column)?;
+        let (_, indexed_rows) = scan.index().measured_rows()?;
+        let entries = indexed_rows * skew.present / skew.distinct;
+        let pages = if reads_heap { entries * (1.0 - skew.correlation.powi(2)) } else { 0.0 };
+        Some(lookup_cost::of_lookup(entries, pages))
     }
 
     /// The share of the estimated rows that a Bitmap Index Scan, BitmapAnd or BitmapOr finds.

@@ -113,7 +113,7 @@ impl Estimator {
             _ => None,
         }
         .unwrap_or_else(|| self.eager(plan, planned, &subqueries, loops));
-        if !plan.qual.is_null() || !join_filter(plan).is_empty() {
+        if !plan.qual.is_null() {
             cost.kept /= FILTER_ERROR;
         }
         let one_row = 1.0 / plan.plan_rows.max(1.0);

@@ -67,23 +67,28 @@ pub fn is_analyzed(relation: Oid, attribute: i16) -> bool {
 /// How evenly the rows are spread over the values of a column.
 pub struct Skew {
     pub distinct: f64,
+    /// The share of the rows that are not NULL.
+    pub present: f64,
     /// The rows of a rare value, as a share of those of an average one.
     pub rare_share: f64,
+    /// With the physical row order, from -1 to 1.
+    pub correlation: f64,
 }
 
 /// `None` if the column has not been analyzed. Its table has `rows` rows.
 pub fn skew(relation: Oid, attribute: i16, rows: f64) -> Option<Skew> {
     let cache = pg_sys::SysCacheIdentifier::STATRELATTINH as i32;
     // SAFETY: the cache has these three keys, and the row is copied from before it is released.
-    let (form, common) = unsafe {
+    let (form, common, correlation) = unsafe {
         let tuple = pg_sys::SearchSysCache3(cache, relation.into(), attribute.into(), false.into());
         if tuple.is_null() {
             return None;
         }
         let form = pg_sys::GETSTRUCT(tuple).cast::<pg_sys::FormData_pg_statistic>().read();
         let common = slot(tuple, pg_sys::STATISTIC_KIND_MCV, |_, frequencies| frequencies.to_vec());
+        let correlation = correlation_of(tuple);
         pg_sys::ReleaseSysCache(tuple);
-        (form, common.unwrap_or_default())
+        (form, common.unwrap_or_default(), correlation)
     };
     let stored = f64::from(form.stadistinct);
     let distinct = if stored < 0.0 { -stored * rows } else { stored }.max(1.0);
@@ -93,7 +98,8 @@ pub fn skew(relation: Oid, attribute: i16, rows: f64) -> Option<Skew> {
         Some(rarest) if others < 1.0 => f64::from(*rarest),
         _ => (present - f64::from(common.iter().sum::<f32>())) / others,
     };
-    (present > 0.0).then(|| Skew { distinct, rare_share: (rare * distinct / present).clamp(0.0, 1.0) })
+    let rare_share = (rare * distinct / present).clamp(0.0, 1.0);
+    (present > 0.0).then_some(Skew { distinct, present, rare_share, correlation })
 }
 
 impl Summary {
