@@ -69,14 +69,12 @@ pub fn is_needed(statement: Ref<Query>) -> bool {
 /// Whether the reader may want only the first row of the plan. SELECT INTO needs no LIMIT for that, but is pointless without an order.
 #[inline]
 pub fn may_stop_early(statement: Ref<Query>, native: Ref<PlannedStmt>, options: i32) -> bool {
+    let lists_rows = !statement.is_grouped() && !statement.hasWindowFuncs && statement.distinctClause.is_null();
+    // Decorrelation has its own rule for these, because keeping a subplan can take quadratic time.
+    let has_subqueries = statement.hasSubLinks || statement.entries().any(|entry| entry.lateral);
     match Reader::of(native, options) {
         Reader::Complete => false,
-        Reader::Unknown => {
-            !statement.sortClause.is_null()
-                && !statement.is_grouped()
-                && !statement.hasWindowFuncs
-                && statement.distinctClause.is_null()
-        }
+        Reader::Unknown => !statement.sortClause.is_null() && lists_rows && !has_subqueries,
         Reader::Cursor => true,
     }
 }
