@@ -253,9 +253,11 @@ def test_cancellation(pair):
 
 
 def test_privileges_and_policies(pair):
-    compare(pair, "BEGIN", "GRANT SELECT, UPDATE ON items TO exchange_reader", "CREATE VIEW all_facts AS TABLE facts", "GRANT SELECT ON all_facts TO PUBLIC")
+    compare(pair, "BEGIN")
     for table in ("facts", "items"):
         compare(pair, f"ALTER TABLE {table} ENABLE ROW LEVEL SECURITY", f"CREATE POLICY few ON {table} USING (kind > 3)")
+    # GRANT takes no table lock, and autovacuum waits for its row of pg_class. An ALTER TABLE after it could deadlock, also on a plain table.
+    compare(pair, "GRANT SELECT, UPDATE ON items TO exchange_reader", "CREATE VIEW all_facts AS TABLE facts", "GRANT SELECT ON all_facts TO PUBLIC")
     compare(pair, "SAVEPOINT s; SET ROLE exchange_reader", LARGE.replace("facts", "all_facts"))
     compare(pair, LARGE, error="42501")
     compare(pair, "ROLLBACK TO s", "GRANT SELECT ON facts TO exchange_reader", "SET ROLE exchange_reader", LARGE, WRITES[0])
