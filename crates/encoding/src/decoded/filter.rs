@@ -9,6 +9,10 @@ use std::cell::Cell;
 
 /// Up to this many ranges of a list are each compared with all values.
 const FEW_RANGES: usize = 16;
+/// A longer list is hashed into 2 to this power of bits, which rule out most rows before the binary search.
+const SIEVE_BITS: u32 = 15;
+/// With more values, filling the sieve for each vector would take longer than it saves.
+const MAX_SIEVED_VALUES: u64 = 4096;
 
 impl Vector {
     /// Takes out of `rows` those whose value cannot pass the test. `order` is that of the column, and of the test's keys.
@@ -60,26 +64,81 @@ impl Vector {
                 let passing = zones.iter().map(|zone| integers_within(data, len, *zone, *rows));
                 *rows = passing.fold(Selection::none(), |all, some| all.or(&some));
             }
+            (Some((data, len @ (2 | 4 | 8))), Test::OneOf(zones)) if order == Order::Signed => {
+                // Filling the sieve pays only if there are enough rows to search for.
+                if rows.count() * 8 > zones.len()
+                    && let Some(sieve) = Sieve::new(zones)
+                {
+                    keep_integers(data, len, rows, |value| sieve.may_have(value));
+                }
+                rows.retain(|row| passes(self.get(row)));
+            }
             (Some((data, 8)), Test::Between(low, high)) if order == Order::Float8 => {
                 rows.keep(data.as_chunks().0, |value| {
                     (*low..=*high).contains(&crate::summaries::zone::float_key(f64::from_le_bytes(*value)))
                 });
+            }
+            (Some((data, 1)), _) if order == Order::Bool => {
+                let if_false = passes(Some(&[0]));
+                let if_true = passes(Some(&[1]));
+                rows.keep(data, |value| if *value == 0 { if_false } else { if_true });
             }
             _ => rows.retain(|row| passes(self.get(row))),
         }
     }
 }
 
+/// The signed integer that has an order key.
+fn integer_of(key: u64) -> i64 {
+    (key ^ (1 << 63)) as i64
+}
+
+/// Keeps the rows whose signed integer of `len` bytes passes.
+#[inline(always)]
+fn keep_integers(data: &[u8], len: usize, rows: &mut Selection, passes: impl Fn(i64) -> bool) {
+    match len {
+        8 => rows.keep(data.as_chunks().0, |value| passes(i64::from_le_bytes(*value))),
+        4 => rows.keep(data.as_chunks().0, |value| passes(i32::from_le_bytes(*value).into())),
+        _ => rows.keep(data.as_chunks().0, |value| passes(i16::from_le_bytes(*value).into())),
+    }
+}
+
 /// The rows whose signed integer of `len` bytes has a key within a zone.
 fn integers_within(data: &[u8], len: usize, zone: Zone, mut rows: Selection) -> Selection {
-    let integer = |key: u64| (key ^ (1 << 63)) as i64;
-    let range = integer(zone.min)..=integer(zone.max);
-    match len {
-        8 => rows.keep(data.as_chunks().0, |value| range.contains(&i64::from_le_bytes(*value))),
-        4 => rows.keep(data.as_chunks().0, |value| range.contains(&i32::from_le_bytes(*value).into())),
-        _ => rows.keep(data.as_chunks().0, |value| range.contains(&i16::from_le_bytes(*value).into())),
-    }
+    let range = integer_of(zone.min)..=integer_of(zone.max);
+    keep_integers(data, len, &mut rows, |value| range.contains(&value));
     rows
+}
+
+/// A bit for the hash of each integer of a list.
+struct Sieve([u64; 1 << (SIEVE_BITS - 6)]);
+
+impl Sieve {
+    /// `None` if the zones have too many integers.
+    fn new(zones: &[Zone]) -> Option<Self> {
+        let widths = zones.iter().map(|zone| zone.max.saturating_sub(zone.min).saturating_add(1));
+        if zones.len() as u64 > MAX_SIEVED_VALUES || widths.fold(0, u64::saturating_add) > MAX_SIEVED_VALUES {
+            return None;
+        }
+        let mut sieve = Self([0; _]);
+        for key in zones.iter().flat_map(|zone| zone.min..=zone.max) {
+            let bit = Self::bit_of(integer_of(key));
+            sieve.0[bit / 64] |= 1 << (bit % 64);
+        }
+        Some(sieve)
+    }
+
+    /// Fibonacci hashing.
+    #[inline(always)]
+    fn bit_of(value: i64) -> usize {
+        ((value as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (64 - SIEVE_BITS)) as usize
+    }
+
+    #[inline(always)]
+    fn may_have(&self, value: i64) -> bool {
+        let bit = Self::bit_of(value);
+        self.0[bit / 64] >> (bit % 64) & 1 == 1
+    }
 }
 
 /// The order key of a string with a one-byte header, without a branch on its length. `None` for others, and near the end of the data.

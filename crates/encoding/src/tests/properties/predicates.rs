@@ -24,6 +24,13 @@ impl Predicates {
             let (from, to) = random.pick(&[(0, 0), (0, middle.max), (above, u64::MAX), (u64::MAX, u64::MAX)]);
             tests.extend([Test::Between(low.min, high.max), Test::Between(from, to), Test::OneOf(zones.to_vec())]);
         }
+        if column.order == Order::Signed {
+            let width = random.pick(&[0, 2, 1000]);
+            let starts = [(); 40].map(|()| random.pick(&keys).map_or(7, |zone| zone.min));
+            let mut zones = starts.map(|min| Zone { min, max: min.saturating_add(width) });
+            zones.sort_by_key(|zone| zone.min);
+            tests.push(Test::OneOf(zones.to_vec()));
+        }
         let error = if column.order == Order::Decimal { DECIMAL_KEY_ERROR } else { 0 };
         let case = |test: Test| {
             let (mut must, mut may) = (Selection::none(), Selection::none());
