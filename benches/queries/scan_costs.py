@@ -6,7 +6,9 @@ One table has 400,000 rows, at the small size 40,000, with a column of each kind
 All pages are in shared buffers. Each plan is forced by the settings that are printed above it, and checked. Costs are the plan's total cost with
 the default cost settings. Statements are prepared, and the time of an empty one is subtracted; the least of a few rounds counts.
 
-The reference is the geometric mean of the bitmap scans' time per cost unit. "Fair cost" is the cost at which a plan would match the reference.
+The reference is the geometric mean of the time per cost unit of PostgreSQL's index-only and sequential scans, whose costs do not include seeks.
+"Fair cost" is the cost at which a plan would match the reference. For index scans it is what `execution/lookup_cost.rs` should charge before
+its margin. A column's output is measured for 0.2 % of the rows, because that is where a scan competes with a B-tree.
 Exits with 1 if a result differs or, at full size, if a plan cannot be forced or one of Orochi's takes over 3 times the reference per cost unit.
 """
 
@@ -31,6 +33,8 @@ CONFIG = {"shared_buffers": "1GB", "max_wal_size": "16GB", "wal_level": "minimal
 SCATTERED_ROWS = (50, 200, 1000, 5000, 20_000)
 #: Short statements are measured in groups of this size, which read different rows.
 GROUP = 20
+#: 0.2 % of the rows, scattered.
+FEW_ROWS = "small BETWEEN 5000 AND 5019"
 
 
 @dataclass(frozen=True)
@@ -103,17 +107,19 @@ class Timing:
 
 
 class Calibration:
-    """Measures plans in one session, and prints them relative to its bitmap scans."""
+    """Measures plans in one session, and prints them relative to the reference."""
 
     def __init__(self, session: connection, rows: int, rounds: int) -> None:
         self.session = session
         self.rounds = rounds
         self.unforced: list[str] = []
         self.round_trip = self.seconds(self.prepare(["SELECT 1"] * GROUP))
-        bitmap_scans = self.measure(BITMAP, scattered("sum(small)", rows))
-        self.reference: float = race.geometric_mean(timing.per_unit for timing in bitmap_scans)
+        index_only = self.measure(INDEX_ONLY, scattered("count(*)", rows))
+        sequential = self.measure(SEQUENTIAL, mixed_scans(rows))
+        self.reference: float = race.geometric_mean(timing.per_unit for timing in index_only + sequential)
         print(f"{'':44}{'us':>10}{'ns/row':>9}{'cost':>10}{'us/unit':>9}{'relative':>10}{'fair cost':>11}")
-        self.show("Bitmap scans", BITMAP, bitmap_scans)
+        self.show("Index-only scans", INDEX_ONLY, index_only)
+        self.show("Sequential scans", SEQUENTIAL, sequential)
 
     @contextlib.contextmanager
     def forcing(self, plan: Plan) -> Iterator[None]:
@@ -203,8 +209,27 @@ def full_scan(title: str, aggregates: str, condition: str, rows: int) -> Case:
 
 def column_scans(columns: list[Column], rows: int) -> list[Case]:
     filters = [full_scan(f"filter: {column.title}", "count(*)", column.filter, rows) for column in columns]
-    outputs = [full_scan(f"output: {column.title}", column.aggregate, "true", rows) for column in columns]
+    outputs = [full_scan(f"output: {column.title}", column.aggregate, FEW_ROWS, rows) for column in columns]
     return filters + outputs
+
+
+def other_filters(rows: int) -> list[Case]:
+    """The conditions besides equalities that a B-tree can serve."""
+    conditions = {
+        "int4 among 5": f"small IN ({values('7 * {}', 5)})",
+        "int4 among 200": f"small IN ({values('49 * {}', 200)})",
+        "int8 among 200": f"big IN ({values('1000003 * {}', 200)})",
+        "uuid among 30": f"token IN ({values('md5({}::text)::uuid', 30)})",
+        "text among 30": f"email IN ({values('md5({}::text)', 30)})",
+        "int4 or int8": "small = 5000 OR big = 1000003",
+        "text range": "email BETWEEN '7' AND '8'",
+        "text prefix": "email LIKE '700%'",
+    }
+    return [full_scan(f"filter: {title}", "count(*)", condition, rows) for title, condition in conditions.items()]
+
+
+def values(template: str, count: int) -> str:
+    return ", ".join(template.format(number) for number in range(1, count + 1))
 
 
 def mixed_scans(rows: int) -> list[Case]:
@@ -212,8 +237,8 @@ def mixed_scans(rows: int) -> list[Case]:
     return [
         full_scan("count(*)", "count(*)", "true", rows),
         full_scan("int4 filter, numeric of 50 %", "sum(amount)", "small < 5000", rows),
-        full_scan("int4 filter, numeric of 0.2 %", "sum(amount)", "small BETWEEN 5000 AND 5019", rows),
-        full_scan("int4 filter, all columns of 0.2 %", every_column, "small BETWEEN 5000 AND 5019", rows),
+        full_scan("int4 filter, numeric of 0.2 %", "sum(amount)", FEW_ROWS, rows),
+        full_scan("int4 filter, all columns of 0.2 %", every_column, FEW_ROWS, rows),
     ]
 
 
@@ -228,9 +253,8 @@ def pruned_scans(rows: int) -> list[Case]:
 def calibrate(calibration: Calibration, rows: int) -> list[Timing]:
     """Returns the timings of Orochi's scans."""
     calibration.run("Index scans", INDEX, scattered("sum(small)", rows))
-    calibration.run("Index-only scans", INDEX_ONLY, scattered("count(*)", rows))
-    calibration.run("Sequential scans", SEQUENTIAL, mixed_scans(rows))
-    ours = calibration.run("Stripes", STRIPES, column_scans(COLUMNS, rows) + mixed_scans(rows))
+    calibration.run("Bitmap scans", BITMAP, scattered("sum(small)", rows))
+    ours = calibration.run("Stripes", STRIPES, column_scans(COLUMNS, rows) + other_filters(rows) + mixed_scans(rows))
     strings = [column for column in COLUMNS if column.is_string]
     ours += calibration.run("Stripes without the string cache", UNCACHED_STRIPES, column_scans(strings, rows))
     pruned = pruned_scans(rows)
