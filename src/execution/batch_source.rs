@@ -184,11 +184,7 @@ pub fn reads_rows(plan: Ref<Plan>) -> bool {
     match children.peek() {
         Some(_) => children.any(reads_rows),
         None => match plan.view() {
-            PlanView::CustomScan(scan) => {
-                // SAFETY: the methods of a custom scan are static, and have a terminated name.
-                let name = unsafe { CStr::from_ptr((*scan.methods).CustomName) };
-                [HEAP_SCAN, COLUMNSTORE_SCAN].contains(&name)
-            }
+            PlanView::CustomScan(scan) => [HEAP_SCAN, COLUMNSTORE_SCAN].contains(&scan.name()),
             _ => true,
         },
     }

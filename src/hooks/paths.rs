@@ -261,7 +261,7 @@ pub unsafe extern "C-unwind" fn get_relation_info(
             crate::hypertable::stale_plans::record_chunks(root, relation, is_parent);
         }
         let is_columnar = !is_parent && uses_columnar(relation);
-        let is_analytical = is_columnar || heap_planning::has_index(Ref::of(rel));
+        let is_analytical = is_columnar || heap_planning::note_index(Ref::of(rel));
         if is_analytical {
             heap_planning::note_analytical_table();
         }

@@ -33,6 +33,7 @@ use crate::pg::node::{Command, EntryKind, Ref};
 use crate::pg::pg_sys::{CURSOR_OPT_FAST_PLAN, ParamListInfo, PlannedStmt, Query};
 use crate::pg::server::timestamps;
 use crate::pg::statement;
+use crate::planner::native_plan::Indexing;
 use crate::planner::{
     alternatives, cursor_needs, decorrelation, dependent_keys, eager_aggregation, early_stop, native_plan,
     one_partition, set_operations,
@@ -248,10 +249,10 @@ impl Call {
         // Planning may evaluate functions whose queries are planned meanwhile.
         let outer_has_scans = note_scans(false);
         let outer_statement = heap_planning::begin_statement(self.is_cursor());
-        let plan = if map::is_absent() && native_plan::is_needed(self.query()) {
-            self.plan_natively_first(is_simple)
-        } else {
-            self.plan_cheapest_form(is_simple, std::ptr::null_mut())
+        let plan = match native_plan::indexing(self.query()) {
+            Indexing::Absent => self.plan_cheapest_form(is_simple, std::ptr::null_mut()),
+            Indexing::Unknown => self.plan_natively_second(is_simple),
+            Indexing::Present => self.plan_natively_first(is_simple),
         };
         note_scans(outer_has_scans);
         heap_planning::end_statement(outer_statement);
@@ -263,20 +264,46 @@ impl Call {
         // SAFETY: the query is copied before planning consumes it. Both plans are finished, and this transaction has their locks.
         unsafe {
             reserve::require();
-            let copy = stale_plans::copy_query(self.query);
-            heap_planning::plan_natively(true);
-            let native = if is_simple { self.pass_on() } else { self.plan_chunk_scans() };
-            heap_planning::plan_natively(false);
-            let reads_columnar_tables = note_scans(false);
-            let stops_early = native_plan::may_stop_early(Ref::of(copy), Ref::of(native), self.options);
-            if !reads_columnar_tables && !native_plan::may_be_improved(native, stops_early) {
+            let copy = Self { query: stale_plans::copy_query(self.query), ..self };
+            let Some(native) = self.plan_natively(is_simple) else {
+                return copy.plan_cheapest_form(is_simple, std::ptr::null_mut());
+            };
+            let lists_rows = native_plan::lists_sorted_rows(copy.query());
+            let stops_early = native_plan::may_stop_early(lists_rows, Ref::of(native), self.options);
+            if !native_plan::may_be_improved(native, stops_early) {
                 return native;
             }
-            let rival = if reads_columnar_tables { std::ptr::null_mut() } else { native };
-            let own = Self { query: copy, ..self }.plan_cheapest_form(is_simple, rival);
-            let is_better = reads_columnar_tables || native_plan::is_replaced_by(native, own, stops_early);
+            let own = copy.plan_cheapest_form(is_simple, native);
+            if native_plan::is_replaced_by(native, own, stops_early) { own } else { native }
+        }
+    }
+
+    /// The same for a statement of which only planning shows whether it reads a columnstore index. Most do not, and are planned once.
+    fn plan_natively_second(self, is_simple: bool) -> *mut PlannedStmt {
+        // SAFETY: the query is copied before planning consumes it. Both plans are finished, and this transaction has their locks.
+        unsafe {
+            reserve::require();
+            let copy = Self { query: stale_plans::copy_query(self.query), ..self };
+            let own = self.plan_cheapest_form(is_simple, std::ptr::null_mut());
+            if !heap_planning::has_seen_index() || !note_scans(false) {
+                return own;
+            }
+            let lists_rows = native_plan::lists_sorted_rows(copy.query());
+            let Some(native) = copy.plan_natively(is_simple) else { return own };
+            let stops_early = native_plan::may_stop_early(lists_rows, Ref::of(native), self.options);
+            let is_better = native_plan::may_be_improved(native, stops_early)
+                && native_plan::is_replaced_by(native, own, stops_early);
             if is_better { own } else { native }
         }
+    }
+
+    /// The plan without Orochi's paths for heaps. `None` if it reads columnar tables, for which PostgreSQL has no plan of its own.
+    fn plan_natively(self, is_simple: bool) -> Option<*mut PlannedStmt> {
+        heap_planning::plan_natively(true);
+        let native = if is_simple { self.pass_on() } else { self.plan_chunk_scans() };
+        heap_planning::plan_natively(false);
+        let reads_columnar_tables = note_scans(false);
+        (!reads_columnar_tables).then_some(native)
     }
 
     /// Compares the query with its forms that have decorrelated subqueries or inlined CTEs. `native` may be null.

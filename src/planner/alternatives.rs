@@ -25,7 +25,7 @@ const MAX_SEARCHED_SUBQUERIES: usize = 7;
 /// The least cost of a statement with lookups is not inflated, as the planner's estimates are. This relates it to the constants above.
 const LOOKUP_COST_FACTOR: f64 = 4.0;
 
-fn total_cost(plan: Ref<PlannedStmt>) -> f64 {
+pub(super) fn total_cost(plan: Ref<PlannedStmt>) -> f64 {
     field!(plan.planTree).map_or(0.0, |top| top.total_cost)
 }
 
@@ -46,7 +46,7 @@ fn has_subqueries(levels: &[Ref<Query>]) -> bool {
         || levels.iter().flat_map(|&level| level.entries()).any(|entry| entry.lateral)
 }
 
-fn reads_expensive_tables(statement: Ref<Query>) -> bool {
+pub(super) fn reads_expensive_tables(statement: Ref<Query>) -> bool {
     let mut tables =
         statement.levels().into_iter().flat_map(|level| level.entries()).filter_map(|entry| entry.relation());
     tables.any(decorrelation::has_expensive_lookups)

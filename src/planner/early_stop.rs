@@ -99,7 +99,8 @@ fn stopping_limits(node: Ref<Plan>) -> usize {
     usize::from(has_count && node.children().any(streams)) + node.children().map(stopping_limits).sum::<usize>()
 }
 
-fn streams(node: Ref<Plan>) -> bool {
+/// Whether a node returns its first row long before its last.
+pub fn streams(node: Ref<Plan>) -> bool {
     !is_blocking(node) && node.startup_cost < MAX_STARTUP_SHARE * node.total_cost
 }
 

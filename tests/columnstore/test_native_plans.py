@@ -10,6 +10,8 @@ from harness.vectorized import nodes
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="needs the extension")
 
 ROWS = 40_000
+#: PostgreSQL expects 4,000 rows, and finds 20.
+LOOKUP = "SELECT sum(total) FROM {} WHERE shop = (SELECT id FROM shops WHERE name = 'shop 9')"
 
 
 @pytest.fixture(name="session")
@@ -49,6 +51,8 @@ def test_lazy_plans_stay_and_reports_use_the_index(session):
         "SELECT o.id, p.total FROM orders o JOIN orders p ON p.id = o.parent WHERE o.email = 'user77@example.org'",
         """WITH RECURSIVE up AS (SELECT id, parent FROM orders WHERE id = 39999 UNION ALL SELECT o.id, o.parent FROM orders o JOIN up ON o.id = up.parent)
             SELECT count(*) FROM up""",
+        "SELECT id FROM (SELECT id, row_number() OVER (ORDER BY id DESC) AS place FROM orders WHERE total > 5) n WHERE place <= 20",
+        "WITH page AS MATERIALIZED (SELECT id FROM orders WHERE total > 5 ORDER BY id) SELECT * FROM page LIMIT 20",
     ):
         assert is_native(session, query), query
     for query in (
@@ -74,7 +78,7 @@ def test_index_entries_are_counted_when_statistics_are_outdated(session):
 
 @pytest.mark.slow
 def test_unknown_values_are_taken_for_rare_ones(session):
-    assert is_native(session, "SELECT sum(total) FROM orders WHERE shop = (SELECT id FROM shops WHERE name = 'shop 9')")
+    assert is_native(session, LOOKUP.format("orders"))
     ok(session, "PREPARE total (int) AS SELECT sum(total) FROM orders WHERE shop = $1; SET plan_cache_mode = force_generic_plan")
     assert not uses_index(session, "EXECUTE total (9)")
     ok(session, "RESET plan_cache_mode")
@@ -95,6 +99,26 @@ def test_first_statement_of_a_session_and_new_indexes(server, database, session)
     cover(session, "later")
     assert uses_index(other, "SELECT shop, count(*) FROM later GROUP BY shop")
     other.close()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("tables", [
+    "CREATE TABLE family (LIKE orders) PARTITION BY RANGE (id); ALTER TABLE family ATTACH PARTITION orders DEFAULT",
+    "CREATE TABLE family (LIKE orders); ALTER TABLE orders INHERIT family",
+], ids=["partition", "child"])
+def test_index_of_a_member(server, database, session, tables):
+    ok(session, f"{tables}; ANALYZE family")
+    other = server.connect(database, options={"max_parallel_workers_per_gather": 0})
+    assert is_native(other, LOOKUP.format("family"))
+    assert uses_index(other, "SELECT shop, sum(total) FROM family GROUP BY shop")
+    other.close()
+
+
+@pytest.mark.slow
+def test_local_table_beside_a_distributed_one(session):
+    ok(session, "CREATE TABLE visits (id int); SELECT orochi.create_distributed_table('visits', 'id', 2)")
+    assert is_native(session, LOOKUP.format("orders"))
+    assert uses_index(session, "SELECT shop, sum(total) FROM orders GROUP BY shop")
 
 
 @pytest.mark.slow

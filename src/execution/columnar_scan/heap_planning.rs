@@ -17,7 +17,9 @@ use crate::execution::{lookup_cost, settings};
 use crate::pg::catalog::{label, relations};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::named_columns::wanted_columns;
-use crate::pg::node::{NodeList, NodeRef, PathView, Planner, PlannerRel, Ref, costs, items, nodes, scan_paths, set};
+use crate::pg::node::{
+    NodeList, NodeRef, PathView, Planner, PlannerRel, Ref, View, costs, items, nodes, scan_paths, set,
+};
 use crate::pg::pg_sys::{Oid, PVC_RECURSE_PLACEHOLDERS, Path, PlannerInfo, RelOptInfo};
 use crate::pg::server::shmem;
 use crate::pg::{LockMode, OpenRel, Rel, catalog, compat, partition};
@@ -33,6 +35,12 @@ const TUPLE_COST: f64 = 0.25;
 const VALUE_COST: f64 = 0.05;
 /// Decoding and comparing a string or a uuid that no dictionary shares with other rows, in the same unit.
 const STRING_COST: f64 = 0.8;
+/// Looking a value up in the list of an IN, in the same unit.
+const LIST_COST: f64 = 0.1;
+/// Finding out that a stripe serves a heap block, in the same unit. Zone maps do not save it.
+const BLOCK_COST: f64 = 0.1;
+/// Opening the first stripe and starting to decode it, in units of `seq_page_cost`.
+const START_COST: f64 = 10.0;
 /// With more distinct values than this, a vector has few repeated ones.
 const DICTIONARY_VALUES: f64 = 256.0;
 
@@ -44,10 +52,12 @@ pub struct Statement {
     pub(super) is_cursor: bool,
     /// Its heaps are being planned as if Orochi were not there.
     is_native: bool,
+    /// The planner has opened a table with a columnstore index.
+    has_index: bool,
 }
 
 impl Statement {
-    const UNKNOWN: Self = Self { is_analytical: false, is_cursor: false, is_native: false };
+    const UNKNOWN: Self = Self { is_analytical: false, is_cursor: false, is_native: false, has_index: false };
 }
 
 thread_local! {
@@ -88,12 +98,21 @@ pub fn may_concern() -> bool {
     STATEMENT.get().is_analytical || settings::enable_heap_scan()
 }
 
-/// Whether a table has a valid columnstore index that the statement may use. Allocates nothing.
+/// Records and returns whether a table has a valid columnstore index that the statement may use. Allocates nothing.
 #[inline]
-pub fn has_index(rel: PlannerRel) -> bool {
-    am::is_in_use()
+pub fn note_index(rel: PlannerRel) -> bool {
+    let has_index = am::is_in_use()
         && !STATEMENT.get().is_native
-        && items!(rel.indexlist, IndexOptInfo).any(|index| am::is_planned_columnstore(&index))
+        && items!(rel.indexlist, IndexOptInfo).any(|index| am::is_planned_columnstore(&index));
+    if has_index {
+        STATEMENT.set(Statement { has_index, ..STATEMENT.get() });
+    }
+    has_index
+}
+
+#[inline]
+pub fn has_seen_index() -> bool {
+    STATEMENT.get().has_index
 }
 
 /// Whether a locked table is columnar, or a heap that would get a vectorized scan in any statement.
@@ -221,11 +240,15 @@ fn path(root: Planner, rel: PlannerRel, workers: i32, index: Option<IndexUse>, c
     // Workers share the decoding of stripes. As in PostgreSQL, they do not share the cost of heap pages.
     let share = if rel.rows > 0.0 { (model.rows / rel.rows).min(1.0) } else { 1.0 };
     let stripe_pages = index_pages * coverage * stripes.columns * stripes.vectors * share;
-    let read = model.startup_cost + page_cost * (f64::from(rel.pages) * (1.0 - coverage) + stripe_pages);
+    let covered_blocks = f64::from(rel.pages) * coverage;
+    let opening = if coverage > 0.0 { START_COST + covered_blocks * BLOCK_COST * costs::cpu_tuple_cost() } else { 0.0 };
+    let read = model.startup_cost + opening + page_cost * (f64::from(rel.pages) - covered_blocks + stripe_pages);
     let from_heap = 1.0 - coverage;
     let scanned = from_heap + coverage * stripes.vectors;
     let deforming = from_heap * (TUPLE_COST + VALUE_COST * columns as f64) * costs::cpu_tuple_cost();
-    let filtering = scanned * (1.0 + clauses.len() as f64) * BATCH_ROW_COST * costs::cpu_tuple_cost();
+    let lists = clauses.iter().filter(|clause| matches!(clause.view(), View::ScalarArrayOpExpr(_))).count();
+    let per_row = (1.0 + clauses.len() as f64) * BATCH_ROW_COST + lists as f64 * LIST_COST;
+    let filtering = scanned * per_row * costs::cpu_tuple_cost();
     let decoding = coverage * stripes.vectors * decoding_cost(root, clauses);
     let strings = scanned * string_cost(clauses);
     let uncovered = index.map_or(0, |index| index.uncovered);

@@ -10,7 +10,8 @@ use crate::pg::memory::stack;
 use crate::pg::node::{
     JoinKind, NodeList, NodeRef, PlanView, Ref, SubLinkKind, child, costs, field, nodes, partitions,
 };
-use crate::pg::pg_sys::{Join, Limit, NestLoop, Plan, PlannedStmt, Scan, SubPlan};
+use crate::pg::pg_sys::{Join, Limit, NestLoop, Plan, PlannedStmt, Scan, SubPlan, WindowAgg};
+use crate::planner::early_stop;
 
 /// A filter may keep this many times fewer rows than estimated.
 const FILTER_ERROR: f64 = 4.0;
@@ -107,6 +108,10 @@ impl Estimator {
                 self.nested_loop(join, planned, loops)
             }
             PlanView::Limit(limit) => self.limit(limit, loops),
+            PlanView::WindowAgg(window) if ends_at_condition(window) => {
+                let all = self.eager(plan, planned, &subqueries, loops);
+                Some(Cost { total: all.of_first(1.0), found: 0.0, ..all })
+            }
             PlanView::Append(append) if loops > 1.0 && self.statement.pruning(append).is_some() => {
                 Some(self.one_partition(plan, planned, &subqueries, loops))
             }
@@ -248,31 +253,37 @@ impl Estimator {
     }
 
     fn add_subqueries(&mut self, plan: Ref<Plan>, subqueries: &Subqueries, loops: f64, cost: &mut Cost) {
-        let once = self.subplans(&subqueries.once, 1.0);
+        // A CTE is computed only as far as it is read.
+        let stops_ctes = matches!(plan.view(), PlanView::Limit(_)) && plan.children().all(early_stop::streams);
+        let once = self.subplans(&subqueries.once, 1.0, stops_ctes);
         let returned = cost.rows(plan);
         // Subplans are tested last, so only the first condition is sure to see all rows.
         let is_tested_first = nodes!(plan.qual).get(0).is_some_and(NodeRef::has_subplans);
         let scanned = (!subqueries.in_filter.is_empty() && is_tested_first).then(|| self.scanned_size(plan)).flatten();
         let tested = scanned.map_or(returned, |(_, rows)| rows);
-        let filter = self.subplans(&subqueries.in_filter, loops * tested);
+        let filter = self.subplans(&subqueries.in_filter, loops * tested, false);
         // The arguments of aggregates are computed for each input row.
         let is_in_aggregate = |node: NodeRef| node.as_aggref().is_some() && node.has_subplans();
         let aggregates_subplans = !subqueries.in_output.is_empty()
             && nodes!(plan.targetlist).iter().any(|output| output.contains(&mut |node| is_in_aggregate(node)));
         let input = field!(plan.lefttree).filter(|_| aggregates_subplans);
         let computed = input.map_or(returned, |input| cost.rows(input));
-        let output = self.subplans(&subqueries.in_output, loops * computed);
+        let output = self.subplans(&subqueries.in_output, loops * computed, false);
         cost.startup += once;
         cost.total += once + tested * filter + computed * output;
         cost.per_row += filter + output;
     }
 
     /// One call of each.
-    fn subplans(&mut self, subplans: &[Ref<SubPlan>], loops: f64) -> f64 {
+    fn subplans(&mut self, subplans: &[Ref<SubPlan>], loops: f64, stops_ctes: bool) -> f64 {
         let statement = self.statement;
         let call = |subplan: &Ref<SubPlan>| {
             let cost = self.node(field!(statement.subplans)?.member(subplan.plan_id)?.cast()?, loops);
-            let may_stop = matches!(subplan.kind(), SubLinkKind::Exists | SubLinkKind::Any | SubLinkKind::All);
+            let may_stop = match subplan.kind() {
+                SubLinkKind::Exists | SubLinkKind::Any | SubLinkKind::All => true,
+                SubLinkKind::Cte => stops_ctes,
+                _ => false,
+            };
             Some(if may_stop && !subplan.useHashTable { cost.of_first(1.0) } else { cost.total })
         };
         subplans.iter().filter_map(call).sum()
@@ -281,6 +292,11 @@ impl Estimator {
 
 fn is_custom(plan: Ref<Plan>) -> bool {
     matches!(plan.view(), PlanView::CustomScan(_))
+}
+
+/// A condition such as `row_number() <= 10` ends the scan, although the planner charges all of it.
+fn ends_at_condition(window: Ref<WindowAgg>) -> bool {
+    !window.runCondition.is_null() && window.topWindow && window.partNumCols == 0
 }
 
 fn stops_at_match(join: Ref<NestLoop>) -> bool {

@@ -7,11 +7,12 @@
 mod index_scans;
 mod least_cost;
 
+use super::alternatives::{self, total_cost};
 use super::early_stop::Reader;
 use crate::columnstore::am;
 use crate::execution::lookup_cost::{self, PLANNING_COST};
 use crate::execution::settings;
-use crate::pg::node::{Ref, field};
+use crate::pg::node::Ref;
 use crate::pg::pg_sys::{Oid, PlannedStmt, Query};
 use crate::pg::session_state::CatalogCache;
 use crate::pg::{OpenRel, compat};
@@ -24,57 +25,89 @@ const LAZY_SHARE: f64 = 0.9;
 /// that, so the margin on lookups limits the loss to a factor of two.
 const COUNTED_SHARE: f64 = 0.25;
 
+/// What a statement's tables show about columnstore indexes before it is planned.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(C)]
+pub enum Indexing {
+    Absent,
+    /// Partitions or children may have their own. A table can have thousands, so the planner finds out for those that it opens.
+    Unknown,
+    Present,
+}
+
 thread_local! {
-    static IS_INDEXED: CatalogCache<bool> = const { CatalogCache::for_relations() };
+    static INDEXING: CatalogCache<Indexing> = const { CatalogCache::for_relations() };
 }
 
-/// Whether a locked table has a columnstore index. Every statement asks, so only the first lookup has a guard.
+/// For a locked table. Every statement asks, so only the first lookup has a guard.
 #[inline]
-fn is_indexed(table: Oid) -> bool {
-    CatalogCache::peek(&IS_INDEXED, table).unwrap_or_else(|| look_up_index(table))
+fn table_indexing(table: Oid) -> Indexing {
+    CatalogCache::peek(&INDEXING, table).unwrap_or_else(|| look_up_indexing(table))
 }
 
 #[pg_guard]
-extern "C-unwind" fn look_up_index(table: Oid) -> bool {
-    CatalogCache::get(&IS_INDEXED, table, || OpenRel::locked(table).is_some_and(|table| am::is_indexed(table.rel())))
+extern "C-unwind" fn look_up_indexing(table: Oid) -> Indexing {
+    CatalogCache::get(&INDEXING, table, || match OpenRel::locked(table) {
+        Some(table) if am::is_indexed(table.rel()) => Indexing::Present,
+        Some(table) if table.rel().has_children() => Indexing::Unknown,
+        _ => Indexing::Absent,
+    })
 }
 
 #[inline]
-fn has_indexed_table(level: Ref<Query>) -> bool {
-    level.entries().filter_map(|entry| entry.relation()).any(is_indexed)
+fn level_indexing(level: Ref<Query>) -> Indexing {
+    level.entries().filter_map(|entry| entry.relation()).map(table_indexing).fold(Indexing::Absent, Ord::max)
 }
 
 #[pg_guard]
-unsafe extern "C-unwind" fn has_indexed_level(statement: *mut Query) -> bool {
+unsafe extern "C-unwind" fn nested_indexing(statement: *mut Query) -> Indexing {
     // SAFETY: the pointer comes from a handle.
     let statement = unsafe { Ref::of(statement) };
-    statement.node().contains(&mut |node| node.as_query().is_some_and(has_indexed_table))
+    let mut found = Indexing::Absent;
+    statement.node().contains(&mut |node| {
+        found = found.max(node.as_query().map_or(Indexing::Absent, level_indexing));
+        found == Indexing::Present
+    });
+    // A subplan on a columnar or distributed table is slow however cheap it looks, so such a statement needs its other forms.
+    if found != Indexing::Absent && alternatives::reads_expensive_tables(statement) {
+        return Indexing::Absent;
+    }
+    found
 }
 
-/// Whether a statement is first planned without Orochi's paths for heaps. Its frames own nothing.
+/// Indexes count as absent where PostgreSQL's plan is no candidate. Its frames own nothing.
 #[inline]
-pub fn is_needed(statement: Ref<Query>) -> bool {
+pub fn indexing(statement: Ref<Query>) -> Indexing {
     let is_nested =
         statement.hasSubLinks || !statement.cteList.is_null() || statement.entries().any(|entry| entry.is_subquery());
-    let is_indexed = if is_nested {
+    let found = if is_nested {
         // SAFETY: the pointer comes from a handle.
-        unsafe { has_indexed_level(statement.raw()) }
+        unsafe { nested_indexing(statement.raw()) }
+    } else if statement.is_select() && statement.rowMarks.is_null() {
+        level_indexing(statement)
     } else {
         // Writes and row locks never get a vectorized scan of their own level's tables.
-        statement.is_select() && statement.rowMarks.is_null() && has_indexed_table(statement)
+        Indexing::Absent
     };
-    is_indexed && settings::enable_columnar_scan() && !settings::enable_heap_scan()
+    let has_choice = || settings::enable_columnar_scan() && !settings::enable_heap_scan();
+    if found != Indexing::Absent && has_choice() { found } else { Indexing::Absent }
 }
 
-/// Whether the reader may want only the first row of the plan. SELECT INTO needs no LIMIT for that, but is pointless without an order.
+/// Whether an unplanned statement only lists rows in an order. SELECT INTO needs no LIMIT to take the first, but is pointless without an order.
 #[inline]
-pub fn may_stop_early(statement: Ref<Query>, native: Ref<PlannedStmt>, options: i32) -> bool {
+pub fn lists_sorted_rows(statement: Ref<Query>) -> bool {
     let lists_rows = !statement.is_grouped() && !statement.hasWindowFuncs && statement.distinctClause.is_null();
     // Decorrelation has its own rule for these, because keeping a subplan can take quadratic time.
     let has_subqueries = statement.hasSubLinks || statement.entries().any(|entry| entry.lateral);
+    !statement.sortClause.is_null() && lists_rows && !has_subqueries
+}
+
+/// Whether the reader may want only the first row of the plan.
+#[inline]
+pub fn may_stop_early(lists_sorted_rows: bool, native: Ref<PlannedStmt>, options: i32) -> bool {
     match Reader::of(native, options) {
         Reader::Complete => false,
-        Reader::Unknown => !statement.sortClause.is_null() && lists_rows && !has_subqueries,
+        Reader::Unknown => lists_sorted_rows,
         Reader::Cursor => true,
     }
 }
@@ -88,7 +121,7 @@ pub unsafe extern "C-unwind" fn may_be_improved(native: *mut PlannedStmt, stops_
     // SAFETY: a finished plan is well-formed, and is only read.
     let native = unsafe { Ref::of(native) };
     let tables = native.entries().filter(|entry| entry.is_relation()).count();
-    if planned_cost(native) < PLANNING_COST * tables as f64 {
+    if total_cost(native) < PLANNING_COST * tables as f64 {
         return false;
     }
     let negligible = lookup_cost::negligible(tables);
@@ -119,10 +152,6 @@ pub unsafe extern "C-unwind" fn is_replaced_by(
     cost < least_cost(native, stops_early, cost * COUNTED_SHARE)
 }
 
-fn planned_cost(plan: Ref<PlannedStmt>) -> f64 {
-    field!(plan.planTree).map_or(0.0, |top| top.total_cost)
-}
-
 fn is_lazy(plan: Ref<PlannedStmt>, least: f64) -> bool {
-    least < LAZY_SHARE * planned_cost(plan)
+    least < LAZY_SHARE * total_cost(plan)
 }

@@ -90,6 +90,7 @@ kinds! {
         Scalar: EXPR_SUBLINK,
         MultiAssignment: MULTIEXPR_SUBLINK,
         Array: ARRAY_SUBLINK,
+        Cte: CTE_SUBLINK,
     }
     SubLink.kind: subLinkType, SubPlan.kind: subLinkType;
 }
