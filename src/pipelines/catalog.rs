@@ -58,6 +58,11 @@ impl Definition {
 
     /// Fails unless the current user may read the source.
     pub fn check_privileges(&self) -> Result<(), Trouble> {
+        if self.source == SourceType::Kafka && !may_connect() {
+            return Err(Trouble::failing(format!(
+                "permission denied to connect to Kafka: the pipeline's owner needs the privileges of role {CONNECTING_ROLES}"
+            )));
+        }
         if self.options.need_server(self.source) && !server::may_read_files() {
             return Err(Trouble::failing(
                 "permission denied to read the source: the pipeline's owner needs the privileges of role pg_read_server_files",
@@ -109,6 +114,16 @@ impl Definition {
             self.with_mapping(LockMode::AccessShare, knows_dates, body)
         })
     }
+}
+
+/// The roles of [`may_connect`], for messages.
+pub const CONNECTING_ROLES: &str = "pg_create_subscription (PostgreSQL 16 or later) or pg_read_server_files";
+
+/// Whether the current user may make the server connect to an address of the user's choice.
+pub fn may_connect() -> bool {
+    // The role is missing before PostgreSQL 16, where its name is reserved.
+    let is_subscriber = "SELECT WHERE pg_has_role($1, to_regrole('pg_create_subscription')::oid, 'USAGE')";
+    server::may_read_files() || !query(is_subscriber, &[server::current_user().into()], |_| ()).is_empty()
 }
 
 /// Parses the names of a source type and a format.

@@ -18,7 +18,7 @@ use crate::pg::types::regclass::RegClass;
 use crate::pg::{LockMode, OpenRel, server, spi};
 use crate::workers;
 use orochi_formats::Encoding;
-use orochi_formats::options::{OptionError, Options};
+use orochi_formats::options::{OptionError, Options, SourceType};
 use pgrx::callbacks::{PgXactCallbackEvent, register_xact_callback};
 use pgrx::datum::JsonB;
 use pgrx::prelude::*;
@@ -76,6 +76,18 @@ fn create_pipeline(
             OrochiError::Forbidden { what: "the owner of a pipeline must be permitted to log in".into() }.raise();
         }
         check_target(target.0.0);
+        if source == SourceType::Kafka && !catalog::may_connect() {
+            OrochiError::OperationFailed {
+                what: format!("permission denied to create Kafka pipeline \"{}\"", name.0),
+                sqlstate: PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE,
+                detail: format!(
+                    "Only roles with privileges of role {} may make the server connect to a broker.",
+                    catalog::CONNECTING_ROLES
+                ),
+                hint: Some("Grant one of these roles to the pipeline's owner."),
+            }
+            .raise();
+        }
         validate(&Definition {
             name: name.0.into(),
             owner: user,

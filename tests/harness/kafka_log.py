@@ -82,6 +82,7 @@ class LogBroker:
         self.start = 0
         self.allows_groups = True
         self.committed = []
+        self.requests = 0
         self.port = ports.next_free()
         self.address = f"127.0.0.1:{self.port}"
 
@@ -99,6 +100,7 @@ class LogBroker:
                         connection.shutdown(socket.SHUT_RDWR)
 
     def answer(self, kind, partition):
+        self.requests += 1
         log = self.log
         leader = log[-1][0]
         if kind == _API_VERSIONS:

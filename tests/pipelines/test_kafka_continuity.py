@@ -8,8 +8,8 @@ from harness import process, settings
 from harness.broker import MockCluster
 from harness.kafka_log import COMMIT, COMPACTED, LogBroker
 from harness.pipeline_sources import id_lines, pipe, stop, wait_for_ids, wait_for_status
-from harness.pipelines import alter, wait_for
-from harness.session import ok
+from harness.pipelines import alter, create, wait_for
+from harness.session import ok, perform
 
 pytestmark = [pytest.mark.skipif(not settings.COLUMNAR, reason="about Orochi's workers"), pytest.mark.once]
 
@@ -95,6 +95,32 @@ def test_without_group_offsets(db):
         wait_for_ids(db, "t", 1, 2, 3, 4)
         stop(db, 1)
         assert not broker.committed
+
+
+@pytest.mark.slow
+def test_connecting_needs_a_grant(db):
+    """Neither a new pipeline, nor a restored one, nor one whose owner has lost the role reaches the broker."""
+    (role,), = ok(db, "SELECT coalesce(to_regrole('pg_create_subscription'), 'pg_read_server_files')")
+    ok(db, "CREATE ROLE inserter LOGIN; CREATE TABLE t (id int); GRANT INSERT ON t TO inserter")
+    with LogBroker(OLD).running() as broker:
+        try:
+            ok(db, "SET ROLE inserter")
+            assert perform(db, "SELECT orochi.create_pipeline('p', 'kafka', 't', 'json', '{}')").error[0] == "42501"
+            ok(db, f"RESET ROLE; GRANT {role} TO inserter; SET ROLE inserter")
+            create(db, "kafka", "t", brokers=broker.address, topic="t")
+            dumped, = ok(db, "SELECT orochi_internal.pipelines_to_dump()")
+            ok(db, f"SELECT orochi.drop_pipeline(1); RESET ROLE; REVOKE {role} FROM inserter; SET ROLE inserter")
+            ok(db, "SELECT orochi_internal.restore_pipeline(%s)", dumped)
+            ok(db, "SELECT orochi.start_pipeline(1); RESET ROLE")
+            wait_for_status(db, 1, "failing", "permission denied to connect")
+            assert perform(db, "SELECT orochi.preview_pipeline(1)").error[0] == "42501"
+            assert not broker.requests
+            ok(db, f"GRANT {role} TO inserter")
+            wait_for_ids(db, "t", 1, 2, 3)
+            ok(db, f"REVOKE {role} FROM inserter")
+            wait_for_status(db, 1, "failing", "permission denied to connect")
+        finally:
+            perform(db, "RESET ROLE; DROP OWNED BY inserter; DROP ROLE inserter")
 
 
 @pytest.fixture(name="mock")
