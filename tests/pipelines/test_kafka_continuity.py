@@ -55,6 +55,49 @@ def test_truncation(db, case, state):
         stop(db, 1)
 
 
+def skip_old_log(db, broker, how):
+    """Gets to the end of the log without a message to compare."""
+    if how == "latest":
+        load_old_log(db, broker, start_from="latest")
+    else:
+        load_old_log(db, broker)
+        ok(db, "SELECT orochi.seek_pipeline(1, 't/0', 5); TRUNCATE t")
+        wait_for(db, "SELECT mark ~ '^:' FROM orochi_internal.pipeline_checkpoint", [("t",)])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("how", "state"), [("latest", "running"), ("latest", "stopped"), ("seek", "stopped")])
+@pytest.mark.parametrize("added", [[4], [4, 5, 6, 7], [4, 5, 6, 7, 8]], ids=["shorter", "as long", "longer"])
+def test_truncation_before_the_first_message(db, added, how, state):
+    with LogBroker(OLD).running() as broker:
+        skip_old_log(db, broker, how)
+        if state == "stopped":
+            stop(db, 1)
+        broker.log = OLD[:1] + entries(1, *added)
+        ok(db, "SELECT orochi.start_pipeline(1)")
+        wait_for_status(db, 1, "failing", "truncated after a leader change")
+        assert ok(db, "TABLE t") == []
+        alter(db, 1, on_loss="skip")
+        wait_for_ids(db, "t", *added)
+        stop(db, 1)
+
+
+@pytest.mark.slow
+def test_leader_changes_before_the_first_message(db):
+    """Without a truncation, it continues. So does a seek to messages of earlier leaders."""
+    with LogBroker(OLD).running() as broker:
+        skip_old_log(db, broker, "latest")
+        broker.log = OLD + entries(1, COMMIT)
+        wait_for(db, POSITION, [("6",)])
+        stop(db, 1)
+        broker.log = broker.log + entries(2, 4)
+        ok(db, "SELECT orochi.start_pipeline(1)")
+        wait_for_ids(db, "t", 4)
+        ok(db, "SELECT orochi.seek_pipeline(1, 't/0', 1)")
+        wait_for_ids(db, "t", 2, 3, 4, 4)
+        stop(db, 1)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(("start", "tail"), [(0, [4]), (0, [COMMIT]), (3, [4]), (5, [4])])
 def test_last_message_is_gone_without_truncation(db, start, tail):

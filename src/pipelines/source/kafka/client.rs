@@ -2,7 +2,7 @@
 //!
 //! librdkafka blocks all signals in its threads, which never call PostgreSQL.
 
-use super::native::{NativeConsumer, PendingRequest};
+use super::native::{self, NativeConsumer, PendingRequest};
 use super::oauth::TokenRefresher;
 use super::partition::PartitionId;
 use super::topic::Topic;
@@ -35,6 +35,14 @@ pub struct Metadata {
     pub topic_id: Option<u128>,
     /// Each partition's number, and whether it has a leader.
     pub partitions: Vec<(i32, bool)>,
+}
+
+#[derive(Clone, Copy)]
+pub struct LogEnd {
+    /// The offset after the last committed message.
+    pub offset: i64,
+    /// The leader's epoch, which brokers before Kafka 2.1 do not report.
+    pub epoch: Option<i32>,
 }
 
 impl Client {
@@ -93,6 +101,22 @@ impl Client {
         check_for_interrupts();
         let found = self.native.consumer.fetch_watermarks(topic, *number, REQUEST_TIMEOUTS[1]);
         found.map_err(|error| self.explain(&error, topic))
+    }
+
+    pub fn log_end(&self, partition: &PartitionId) -> Result<LogEnd, Trouble> {
+        check_for_interrupts();
+        let query = || {
+            let request = list(&[(partition.clone(), Offset::End)])?;
+            let found = self.native.consumer.offsets_for_times(request, REQUEST_TIMEOUTS[1])?;
+            let epoch = native::leader_epoch(&found);
+            let Some(end) = found.find_partition(&partition.topic, partition.number) else { return Ok(None) };
+            let offset = end.offset().to_raw().filter(|offset| *offset >= 0);
+            end.error().map(|()| offset.map(|offset| LogEnd { offset, epoch }))
+        };
+        let end = query().map_err(|error| self.explain(&error, &partition.topic))?;
+        end.ok_or_else(|| {
+            Trouble::waiting(format!("could not get the offsets of partition {}/{}", partition.topic, partition.number))
+        })
     }
 
     /// The offset of the first message at or after a time, if there is one.

@@ -259,7 +259,7 @@ impl Topics {
 fn marker(topic_id: Option<u128>) -> Marker {
     Rc::new(move |header, _| {
         let (hash, offset, epoch) = (Some(header.hash), Some(header.positions.start), Some(header.epoch));
-        Mark { hash, offset, epoch, topic_id, loaded_epoch: None }.to_string()
+        Mark { hash, offset, epoch, topic_id, loaded_epoch: None, anchor: None }.to_string()
     })
 }
 

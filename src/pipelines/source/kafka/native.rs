@@ -73,6 +73,16 @@ fn millis(timeout: Duration) -> c_int {
     c_int::try_from(timeout.as_millis()).unwrap_or(c_int::MAX)
 }
 
+/// The leader epoch that a broker has reported for the only partition of a list.
+pub fn leader_epoch(list: &TopicPartitionList) -> Option<i32> {
+    if list.count() != 1 {
+        return None;
+    }
+    // SAFETY: the list is alive and has one element, which the call only reads.
+    let epoch = unsafe { sys::rd_kafka_topic_partition_get_leader_epoch((*list.ptr()).elems) };
+    (epoch >= 0).then_some(epoch)
+}
+
 impl NativeConsumer {
     /// `None` if the consumer has no group.
     pub fn new(consumer: BaseConsumer) -> Option<Self> {

@@ -3,8 +3,11 @@
 //! A checkpoint records the topic ID, and the offset, hash and leader epoch of the last message. After each assignment
 //! that message is fetched again and compared, which also works with brokers that have no topic IDs. If it is gone, the
 //! leader is asked where that epoch ends (KIP-320), since only that tells compaction or retention from a truncation.
+//!
+//! After a seek there is no last message. The checkpoint then has an *anchor*: its offset, with the leader's epoch at that
+//! time. The same question tells whether the log before the anchor is still that leader's.
 
-use super::client::{self, Client};
+use super::client::{self, Client, LogEnd};
 use super::native::Record;
 use crate::pipelines::source::{Checkpoint, Seek, Trouble};
 use rdkafka::Offset;
@@ -19,7 +22,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// After this long without the leader's answer, the status names the partition.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Stored as `hash:offset:epoch:topic ID:loaded epoch`, where each part may be empty. Version 0.2 stored only the hash.
+/// Stored as `hash:offset:epoch:topic ID:loaded epoch`, where each part may be empty, and `:anchor` if there is one.
+/// Version 0.2 stored only the hash.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Mark {
     pub hash: Option<u64>,
@@ -28,6 +32,8 @@ pub struct Mark {
     pub topic_id: Option<u128>,
     /// After a log truncation: the messages up to this leader epoch have been loaded.
     pub loaded_epoch: Option<i32>,
+    /// Instead of a last message: the offset before which the log was that of the leader of `epoch`.
+    pub anchor: Option<i64>,
 }
 
 impl Mark {
@@ -41,6 +47,22 @@ impl Mark {
             epoch: next().parse().ok().filter(|epoch| *epoch >= 0),
             topic_id: u128::from_str_radix(next(), 16).ok(),
             loaded_epoch: next().parse().ok(),
+            anchor: next().parse().ok(),
+        }
+    }
+
+    /// The end of the part of the log that `epoch` vouches for.
+    fn end(&self) -> Option<i64> {
+        self.offset.map(|last| last + 1).or(self.anchor)
+    }
+
+    /// Adds an anchor, unless nothing precedes the position, the log ends before it, or the broker has no epochs.
+    fn anchored(self, position: i64, end: LogEnd) -> Self {
+        match end.epoch {
+            Some(epoch) if (1..=end.offset).contains(&position) => {
+                Self { epoch: Some(epoch), anchor: Some(position), ..self }
+            }
+            _ => self,
         }
     }
 
@@ -58,7 +80,8 @@ impl fmt::Display for Mark {
             self.topic_id.map(|id| format!("{id:032x}")),
             self.loaded_epoch.map(|epoch| epoch.to_string()),
         ];
-        f.write_str(&parts.map(Option::unwrap_or_default).join(":"))
+        f.write_str(&parts.map(Option::unwrap_or_default).join(":"))?;
+        self.anchor.map_or(Ok(()), |anchor| write!(f, ":{anchor}"))
     }
 }
 
@@ -86,6 +109,8 @@ enum Continuity {
     Confirmed,
     /// Nothing has been fetched since the assignment.
     Unknown,
+    /// The anchor was confirmed, but no message has followed it, so the leader may change again.
+    Idle,
     /// The fetched messages do not tell, and are ignored until the leader has been asked.
     Doubtful,
     /// The leader has been asked about the log before this offset, at this time. Any message confirms it.
@@ -106,7 +131,7 @@ pub struct Partition {
     continuity: Continuity,
     /// The mark at the last assignment.
     mark: Mark,
-    /// The checkpoint once everything delivered is committed. `None` until a seek to either end is resolved.
+    /// The checkpoint once everything delivered is committed. `None` until a seek to the start is resolved.
     position: Option<i64>,
     /// The offset that such a seek has led to, until it is stored.
     pub resolved: Option<i64>,
@@ -114,6 +139,8 @@ pub struct Partition {
     reached: i64,
     /// The first offset that the broker was last known to have.
     low_watermark: i64,
+    /// The last position for which the broker was asked for an anchor.
+    anchor_attempt: i64,
     pub skips_next: bool,
     pub trouble: Option<Trouble>,
     /// Set while it has no leader.
@@ -181,12 +208,12 @@ impl Partition {
 
     /// Asks the leader if the fetched messages leave a doubt.
     fn verify(&mut self, client: &Client) {
-        let (Some(last), Some(epoch)) = (self.mark.offset, self.mark.epoch) else { return };
+        let (Some(end), Some(epoch)) = (self.mark.end(), self.mark.epoch) else { return };
         let unverified = || Trouble::waiting(format!("could not verify the offsets of partition {}", self.name));
         match self.continuity {
             Continuity::Doubtful => {
                 // Once retention has removed all of an epoch, the leader reports the start of the log as its end.
-                let offset = (last + 1).max(self.low_watermark);
+                let offset = end.max(self.low_watermark);
                 self.continuity = Continuity::Asked(offset, Instant::now());
                 if !client.validate(&self.id, offset, epoch) {
                     self.suspend(unverified(), true);
@@ -211,22 +238,30 @@ impl Partition {
         let truncated = ("the log was truncated after a leader change", mark.epoch);
         let may_be_truncated = is_same_topic == Some(true) && mark.epoch.is_some();
         let (cause, loaded_epoch) = match (known.request(), &self.state) {
-            (Some(Seek::Position(position)), _) => return Ok(Some(fresh.at(position.max(0)))),
+            (Some(Seek::Position(position)), _) => {
+                let position = position.max(0);
+                return Ok(Some(fresh.anchored(position, self.log_end(client)?).at(position)));
+            }
             (Some(Seek::Timestamp(millis)), _) => {
                 let end = client.watermarks(&self.id)?.1;
-                return Ok(Some(fresh.at(client.offset_for_time(&self.id, millis)?.unwrap_or(end))));
+                let position = client.offset_for_time(&self.id, millis)?.unwrap_or(end);
+                return Ok(Some(fresh.anchored(position, self.log_end(client)?).at(position)));
             }
-            (Some(Seek::Earliest | Seek::Latest), State::OutOfRange) => {
+            (Some(Seek::Latest), _) => {
+                let end = self.log_end(client)?;
+                return Ok(Some(fresh.anchored(end.offset, end).at(end.offset)));
+            }
+            (Some(Seek::Earliest), State::OutOfRange) => {
                 return Err(Trouble::waiting(format!("could not get the offsets of partition {}", self.name)));
             }
-            (Some(Seek::Earliest | Seek::Latest), _) => return Ok(None),
+            (Some(Seek::Earliest), _) => return Ok(None),
             _ if is_same_topic == Some(false) => recreated,
             (_, State::Diverged(epoch)) if may_be_truncated && Some(*epoch) > mark.epoch => truncated,
             (_, State::Diverged(_)) => recreated,
             (_, State::OutOfRange) => match client.watermarks(&self.id)? {
                 (low, _) if position < low => ("messages were deleted before they were read", None),
                 (_, high) if position > high && may_be_truncated => truncated,
-                (_, high) if position > high && mark.hash.is_some() => recreated,
+                (_, high) if position > high && mark.end().is_some() => recreated,
                 (_, high) if position > high => {
                     let name = &self.name;
                     return Err(Trouble::waiting(format!("partition {name} ends at offset {high}, before {position}")));
@@ -247,6 +282,16 @@ impl Partition {
                 self.position = Some(self.reached);
                 return Ok(Some(Mark { topic_id, loaded_epoch: None, ..mark }.at(self.reached)));
             }
+            // Its position has come from the log's start, from transaction markers, or from a seek beyond the end.
+            (None, State::Reading) if mark.end().is_none() && self.reached == position && self.anchor_attempt != position => {
+                let anchored = Mark { topic_id, loaded_epoch: None, ..mark }.anchored(position, self.log_end(client)?);
+                self.anchor_attempt = position;
+                if anchored.anchor.is_none() {
+                    return Ok(None);
+                }
+                self.rewind();
+                return Ok(Some(anchored.at(position)));
+            }
             _ => return Ok(None),
         };
         if !skip {
@@ -258,6 +303,14 @@ impl Partition {
         let low = client.watermarks(&self.id)?.0;
         self.rewind();
         Ok(Some(Mark { loaded_epoch, ..fresh }.at(low)))
+    }
+
+    /// Does not wait for a leader that is known to be missing.
+    fn log_end(&self, client: &Client) -> Result<LogEnd, Trouble> {
+        match &self.unavailable {
+            Some(trouble) => Err(trouble.clone()),
+            None => client.log_end(&self.id),
+        }
     }
 
     /// The checkpoint for a seek that has just been resolved.
@@ -275,13 +328,13 @@ impl Partition {
         self.continuity = Continuity::Confirmed;
         Some(match known.request() {
             Some(Seek::Earliest) => Offset::Beginning,
-            Some(Seek::Latest) => Offset::End,
             _ => {
                 (self.mark, self.position) = (Mark::of(known), Some(known.position));
-                if self.mark.offset.is_some_and(|last| last < known.position) && self.mark.epoch.is_some() {
+                if self.mark.end().is_some_and(|end| end <= known.position) && self.mark.epoch.is_some() {
                     self.continuity = Continuity::Unknown;
                 }
-                let start = self.mark.offset.map_or(known.position, |last| last.max(self.low_watermark));
+                let first = self.mark.offset.or(self.mark.anchor);
+                let start = first.map_or(known.position, |first| first.max(self.low_watermark));
                 Offset::Offset(start.min(known.position))
             }
         })
@@ -309,13 +362,16 @@ impl Partition {
 
     /// Checks a record against the mark. Epochs never decrease within a log, and only one leader writes in each.
     fn compare(&mut self, record: &Record, is_new: bool) {
-        let Some(last) = self.mark.offset.filter(|last| record.offset >= *last) else { return };
+        let Some(first) = self.mark.offset.or(self.mark.anchor).filter(|first| record.offset >= *first) else { return };
         let epochs = self.mark.epoch.filter(|_| record.epoch >= 0).map(|marked| record.epoch.cmp(&marked));
+        // An anchor has the leader's epoch, which may be later than that of the messages after it.
+        let has_message = self.mark.offset.is_some();
         // Between the last message and the checkpoint, there were only transaction markers and aborted messages.
-        let is_unexpected = if record.offset == last { self.mark.hash != Some(hash(record)) } else { !is_new };
-        if is_unexpected || epochs == Some(Ordering::Less) {
+        let is_unexpected =
+            if has_message && record.offset == first { self.mark.hash != Some(hash(record)) } else { !is_new };
+        if is_unexpected || has_message && epochs == Some(Ordering::Less) {
             self.state = State::Diverged(record.epoch);
-        } else if self.continuity == Continuity::Unknown && epochs == Some(Ordering::Greater) {
+        } else if matches!(self.continuity, Continuity::Unknown | Continuity::Idle) && epochs == Some(Ordering::Greater) {
             self.continuity = Continuity::Doubtful;
         } else {
             self.continuity = Continuity::Confirmed;
@@ -334,7 +390,8 @@ impl Partition {
                 self.continuity = Continuity::Doubtful;
             }
             PartitionEOF => {
-                self.continuity = Continuity::Confirmed;
+                let is_idle = self.mark.anchor.is_some() && self.continuity != Continuity::Confirmed;
+                self.continuity = if is_idle { Continuity::Idle } else { Continuity::Confirmed };
                 self.resolve(offset);
                 (self.reached, self.trouble, self.mark.loaded_epoch) = (offset, None, None);
             }
