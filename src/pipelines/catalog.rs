@@ -71,6 +71,19 @@ impl Definition {
         Ok(())
     }
 
+    /// `None` if the options are invalid.
+    pub fn config(&self) -> Option<Config> {
+        Config::parse(&self.options, self.format).ok()
+    }
+
+    pub fn is_debezium(&self) -> bool {
+        self.config().is_some_and(|config| config.is_debezium)
+    }
+
+    pub fn orders_replays(&self) -> bool {
+        self.config().is_some_and(|config| config.orders_replays)
+    }
+
     pub fn open_source(&self, fields: Rc<orochi_formats::Fields>) -> Result<Box<dyn Source>, Trouble> {
         let (name, options) = (self.name.clone(), self.options.clone());
         source::open(self.source, source::Context { name, format: self.format, options, fields })

@@ -3,10 +3,12 @@
 use super::catalog;
 use super::message::{Input, LoadError, NO_DATA, Outcome};
 use super::source::Payload;
+use super::write::ArrivalOrder;
 use crate::pg::server::session_settings;
 use orochi_formats::{Layout, Malformed};
 use pgrx::IntoDatum;
 use pgrx::datum::DatumWithOid;
+use pgrx::prelude::TimestampWithTimeZone;
 use std::borrow::Cow;
 
 /// Errors quote the bad value, which the letter contains anyway.
@@ -15,7 +17,7 @@ const MAX_ERROR_CHARS: usize = 2000;
 type Rejection<'a> = (&'a Input<'a>, &'a LoadError);
 
 /// Inserts a dead letter for each failed outcome, in one statement.
-pub fn store(pipeline: i64, inputs: &[Input], outcomes: &[Outcome]) {
+pub fn store(pipeline: i64, inputs: &[Input], outcomes: &[Outcome], order: Option<&ArrivalOrder>) {
     let failed = inputs.iter().zip(outcomes).filter_map(|(input, outcome)| Some((input, &**outcome.as_ref().err()?)));
     let letters: Vec<Rejection> = failed.collect();
     if letters.is_empty() {
@@ -61,6 +63,11 @@ pub fn store(pipeline: i64, inputs: &[Input], outcomes: &[Outcome]) {
     }
     if catalog::has_change_state() {
         columns.push(("headers", array(&letters, |(input, _)| Some(input.headers).filter(|json| !json.is_empty()))));
+    }
+    if let Some(order) = order {
+        let failed = (0..outcomes.len()).filter(|message| outcomes[*message].is_err());
+        let stamps = Vec::from_iter(failed.map(|message| TimestampWithTimeZone::try_from(order.stamp(message)).ok()));
+        columns.push(("rejected_at", stamps.into()));
     }
     let (names, mut arguments): (Vec<_>, Vec<_>) = columns.into_iter().unzip();
     let values: Vec<_> = (1..=names.len()).map(|number| format!("unnest(${number})")).collect();

@@ -5,6 +5,7 @@ use super::coverage::Coverage;
 use super::message::{Input, LoadError, Outcome, Scope};
 use super::source::Trouble;
 use super::transform::{self, Mapping, Transformed};
+use super::write::ArrivalOrder;
 use super::{dead_letters, warnings, write};
 use crate::pg::LockMode;
 use crate::pg::error::OrochiError;
@@ -69,8 +70,14 @@ impl Loader {
     /// Commits a prefix of the messages. `record` runs in the same transaction, with the outcome of each.
     pub fn load<T>(&mut self, request: &Request, record: impl Fn(&[Outcome]) -> T) -> Result<Loaded<T>, Trouble> {
         let (pipeline, first) = (self.pipeline, &request.inputs[0]);
-        let finish = |outcomes: &[Outcome]| {
-            dead_letters::store(pipeline, request.inputs, outcomes);
+        let orders_replays = self.definition.orders_replays();
+        let read_order =
+            || (orders_replays && catalog::has_change_state()).then(|| ArrivalOrder::read(pipeline, request.inputs));
+        let finish = |outcomes: &[Outcome], order: Option<ArrivalOrder>| {
+            dead_letters::store(pipeline, request.inputs, outcomes, order.as_ref());
+            if let Some(order) = order {
+                order.finish(outcomes);
+            }
             Loaded::Committed(outcomes.len(), record(outcomes))
         };
         loop {
@@ -88,11 +95,13 @@ impl Loader {
                     on_truncate: mapping.config.on_truncate,
                     on_ambiguous_null: mapping.config.on_ambiguous_null,
                 };
-                let (outcomes, unblocked) = apply(mapping, inputs, policy).unwrap_or_else(|(count, error)| {
+                let mut order = read_order();
+                let applied = apply(mapping, inputs, policy, order.as_mut());
+                let (outcomes, unblocked) = applied.unwrap_or_else(|(count, error)| {
                     suspect = Suspect::Messages(count, Some(error));
                     OrochiError::Internal("the batch is rolled back".into()).raise()
                 });
-                let loaded = finish(&outcomes);
+                let loaded = finish(&outcomes, order);
                 // Without stored order, a replay could overwrite a newer change.
                 if is_ordered {
                     dead_letters::unblock(pipeline, unblocked);
@@ -120,7 +129,7 @@ impl Loader {
                     return Ok(Loaded::Blocked(Trouble::failing(first.locate(&error))));
                 }
                 Scope::Pipeline if !request.is_replay => return Err(Trouble::failing(first.locate(&error))),
-                _ => return Ok(server::transaction(|| finish(&[Err(error)]))),
+                _ => return Ok(server::transaction(|| finish(&[Err(error)], read_order()))),
             }
         }
     }
@@ -130,14 +139,27 @@ impl Loader {
 type Applied = (Vec<Outcome>, Vec<i64>);
 
 /// Transforms and writes a non-empty prefix of the messages. An error comes with the length of the prefix that contains its cause.
-fn apply(mapping: &Mapping, inputs: &[Input], policy: write::Policy) -> Result<Applied, (usize, Box<LoadError>)> {
+fn apply(
+    mapping: &Mapping,
+    inputs: &[Input],
+    policy: write::Policy,
+    mut order: Option<&mut ArrivalOrder>,
+) -> Result<Applied, (usize, Box<LoadError>)> {
     let count = if mapping.config.is_upsert { inputs.len().min(MAX_UPSERT_MESSAGES) } else { inputs.len() };
-    let Transformed { changes, mut outcomes, obstacle, warnings, unmatched } =
+    let Transformed { mut changes, mut outcomes, obstacle, warnings, unmatched } =
         transform::transform(mapping, &inputs[..count]);
     if let Some(error) = obstacle.filter(|error| outcomes.is_empty() || error.scope == Scope::Server) {
         return Err((1, error));
     }
+    if policy.is_replay
+        && let Some(order) = &mut order
+    {
+        changes = order.trim(&changes, &mut outcomes);
+    }
     let unblocked = write::write(&changes, &mut outcomes, policy).map_err(|error| (outcomes.len(), error))?;
+    if let Some(order) = order {
+        order.record(&changes, &outcomes);
+    }
     warnings::store(policy.pipeline, &warnings);
     let mut coverage = Coverage::default();
     coverage.add(unmatched, &changes, &outcomes);

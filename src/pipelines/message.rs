@@ -19,6 +19,17 @@ pub struct Input<'a> {
     pub layout: &'a Layout,
     /// Kafka headers as a JSON object, or empty.
     pub headers: &'a [u8],
+    /// Set in a replay.
+    pub letter: Option<Rejection>,
+}
+
+/// How a replayed message became a dead letter.
+#[derive(Clone, Copy)]
+pub struct Rejection {
+    /// As a `timestamptz` stores it.
+    pub rejected_at: i64,
+    /// Whether it violated a unique constraint.
+    pub is_duplicate: bool,
 }
 
 impl<'a> Input<'a> {
@@ -35,6 +46,7 @@ impl<'a> Input<'a> {
             payload: message.payload,
             layout: message.layout,
             headers: message.headers,
+            letter: None,
         }
     }
 
@@ -82,6 +94,8 @@ pub const INSUFFICIENT_PRIVILEGE: &str = "42501";
 pub const FEATURE_NOT_SUPPORTED: &str = "0A000";
 /// A change event depends on a row that the target lacks.
 pub const NO_DATA: &str = "02000";
+/// A change may be older than one that has been applied.
+pub const SNAPSHOT_TOO_OLD: &str = "72000";
 const SEQUENCE_EXHAUSTED: &str = "2200H";
 /// May concern one row only, such as one for a frozen chunk.
 const WRONG_OBJECT_STATE: &str = "55000";

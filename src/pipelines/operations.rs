@@ -108,7 +108,7 @@ fn seek(id: i64, source: Option<&str>, request: Seek) {
             }
             other => matches!(other, Seek::Earliest | Seek::Timestamp(_)),
         };
-        if is_rewind {
+        if is_rewind && pipeline.definition.is_debezium() {
             change_state::reset(id, source.filter(|_| checkpoints.len() > 1));
         }
         let moved = sources.iter().map(|source| Checkpoint::with_seek(checkpoints.get(source), request));

@@ -142,7 +142,7 @@ impl Worker {
     fn check(&mut self, is_failing: bool) {
         self.has_replays = true;
         let options = &self.loader.definition.options;
-        if options.text("envelope").is_some() {
+        if self.loader.definition.is_debezium() {
             server::transaction(|| self.expiry.step(self.loader.pipeline, options));
         }
         if let Some(stream) = &mut self.stream {

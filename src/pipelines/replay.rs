@@ -2,10 +2,11 @@
 
 use super::catalog;
 use super::load::{Loaded, Loader, Request};
-use super::message::{Input, Outcome};
+use super::message::{Input, Outcome, Rejection};
 use super::source::{Checkpoints, Payload, Trouble};
 use crate::pg::server;
 use orochi_formats::Layout;
+use pgrx::prelude::TimestampWithTimeZone;
 
 const MAX_REPLAY_LETTERS: i32 = 5000;
 const MAX_REPLAY_BYTES: i32 = 4 << 20;
@@ -20,6 +21,7 @@ struct Letter {
     timestamp: Option<i64>,
     layout: Option<Vec<u8>>,
     headers: Vec<u8>,
+    rejection: Rejection,
     /// Whether `bytes` is a typed record.
     is_record: bool,
 }
@@ -48,17 +50,19 @@ impl Letter {
             payload,
             layout,
             headers: &self.headers,
+            letter: Some(self.rejection),
         }
     }
 }
 
 fn queued(pipeline: i64) -> Vec<Letter> {
     let headers = if catalog::has_change_state() { "headers" } else { "NULL::bytea" };
-    let query = format!("SELECT letter_id, source, position, COALESCE(raw, convert_to(message, getdatabaseencoding())), key, partition, timestamp_ms, layout, {headers}
+    let query = format!("SELECT letter_id, source, position, COALESCE(raw, convert_to(message, getdatabaseencoding())), key, partition, timestamp_ms, layout, {headers},
+            rejected_at, sqlstate = '23505'
         FROM (SELECT *, sum(COALESCE(octet_length(raw), octet_length(message), 0) + COALESCE(octet_length(key), 0) + COALESCE(octet_length(layout), 0) + COALESCE(octet_length({headers}), 0))
                 OVER (ORDER BY letter_id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING) AS bytes_before
             FROM orochi_internal.pipeline_dead_letter WHERE pipeline_id = $1 AND replay = 'queued' ORDER BY letter_id LIMIT $2) d
-        WHERE COALESCE(bytes_before, 0) < $3 ORDER BY letter_id");
+        WHERE COALESCE(bytes_before, 0) < $3 ORDER BY rejected_at, letter_id");
     catalog::query(&query, &[pipeline.into(), MAX_REPLAY_LETTERS.into(), MAX_REPLAY_BYTES.into()], |row| {
         Letter {
             id: row.value(1),
@@ -70,6 +74,10 @@ fn queued(pipeline: i64) -> Vec<Letter> {
             timestamp: row.get(7),
             layout: row.get(8),
             headers: row.value(9),
+            rejection: Rejection {
+                rejected_at: row.get::<TimestampWithTimeZone>(10).map_or(0, i64::from),
+                is_duplicate: row.value(11),
+            },
             is_record: false,
         }
         .with_record()

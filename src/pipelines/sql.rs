@@ -2,6 +2,7 @@
 
 use super::catalog::{self, Definition, invalid};
 use super::remote::{self, PIPELINES};
+use super::write::ArrivalOrder;
 use super::{change_state, process, warnings};
 use crate::audit::{self, Effect, Operation};
 use crate::cluster::metadata::definition::Distribution;
@@ -320,17 +321,27 @@ fn alter_pipeline(pipeline_id: i64, options: JsonbArgument) {
         let changed = known.definition.options.changed(source, format, &given).unwrap_or_else(invalid);
         let names: Vec<_> = given.as_object().into_iter().flat_map(|options| options.keys()).collect();
         operation.details(json!({"options": names}));
-        let resets_order =
+        let has_other_keys =
             ["key", "envelope"].into_iter().any(|name| changed.json(name) != known.definition.options.json(name));
+        let was_debezium = known.definition.is_debezium();
+        let was_insert = known.definition.config().is_some_and(|config| !config.is_upsert);
+        let ordered_replays = known.definition.orders_replays();
         known.definition.options = changed.clone();
         validate(&known.definition);
-        if resets_order || changed.text("envelope").is_some() {
+        let orders_replays = known.definition.orders_replays();
+        // The order of replays notices a new key by itself.
+        let resets_order =
+            has_other_keys && (was_debezium || known.definition.is_debezium()) || orders_replays != ordered_replays;
+        if resets_order || has_other_keys || changed.text("envelope").is_some() {
             // The old worker must not store its warnings or keys again.
             known.restart_worker();
             warnings::clear(pipeline_id);
         }
         if resets_order {
             change_state::reset(pipeline_id, None);
+        }
+        if was_insert && orders_replays && catalog::has_change_state() {
+            ArrivalOrder::follow_inserts(pipeline_id);
         }
         let missing = changed.missing(source, format);
         let statement = "UPDATE orochi_internal.pipeline SET options = $2, missing = $3, next_start = clock_timestamp(), trouble = NULL, trouble_at = NULL WHERE pipeline_id = $1";

@@ -12,7 +12,7 @@ import pytest
 
 from harness import process, settings
 from harness.cluster import Cluster
-from harness.pipelines import load, start, wait_for, wait_for_messages
+from harness.pipelines import alter, json_lines, load, start, wait_for, wait_for_messages, write
 from harness.session import ok, perform
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about Orochi's workers")
@@ -56,6 +56,81 @@ def test_cluster_changes(cluster, folder, setup):
     session = cluster.connect()
     compare_with_model(session, folder, f"SELECT orochi.{setup}")
     session.close()
+
+
+LETTERS = "SELECT sqlstate FROM orochi.pipeline_dead_letters ORDER BY rejected_at"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("setup", ["SELECT", "ALTER TABLE t SET ACCESS METHOD columnar"], ids=["heap", "columnar"])
+def test_replays_take_their_turn(db, folder, setup):
+    """Letters from several files, replayed in any order and after a dump, leave what loading everything in order would."""
+    chance, model, sent = random.Random(settings.SEED), {}, 0
+    ok(db, f"CREATE TABLE t (id numeric PRIMARY KEY, a int CONSTRAINT c CHECK (a >= 0), b smallint); {setup}")
+    start(db, "file", "t", path=str(folder), fields={"gone": "bool"}, delete_when="gone")
+    for name in "cba":
+        messages = []
+        for number in range(sent + 1, sent + 61):
+            key, is_delete, is_bad = chance.randrange(25), chance.random() < 0.1, chance.random() < 0.3
+            fields = {column: value for column, value in (("a", -number if is_bad else number), ("b", 10**5 * is_bad + number)) if chance.random() < 0.6}
+            messages.append({"id": chance.choice([key, f"{key}.0"]), "gone": is_delete, **fields})
+            model[key] = None if is_delete else (model.get(key) or {}) | fields
+        write(folder / name, json_lines(*messages))
+        sent += len(messages)
+        wait_for_messages(db, 1, sent)
+    ok(db, "SELECT orochi.replay_dead_letters(1)")
+    wait_for(db, "SELECT FROM orochi.pipeline_dead_letters WHERE replay = 'queued'", [])
+    ok(db, "CREATE TABLE dumped AS SELECT orochi_internal.pipelines_to_dump(); SELECT orochi.drop_pipeline(1)")
+    ok(db, "ALTER TABLE t DROP CONSTRAINT c, ALTER b TYPE int; INSERT INTO orochi_internal.dumped_pipeline TABLE dumped; SELECT orochi.resume_pipeline(1)")
+    for remainder in (2, 0, 1):
+        ok(db, f"SELECT orochi.replay_dead_letters(1, ARRAY(SELECT letter_id FROM orochi.pipeline_dead_letters WHERE mod(letter_id, 3) = {remainder}))")
+        wait_for(db, "SELECT FROM orochi.pipeline_dead_letters WHERE replay = 'queued'", [])
+    expected = [(str(key), *(str(row[column]) if column in row else None for column in "ab")) for key, row in sorted(model.items()) if row is not None]
+    assert (ok(db, LETTERS), ok(db, "SELECT id::int, a, b FROM t ORDER BY 1")) == ([], expected)
+    write(folder / "last", json_lines({"id": 99}))
+    wait_for(db, "SELECT count(*) FROM orochi_internal.pipeline_change_state", [("0",)])
+
+
+@pytest.mark.slow
+def test_replayed_deletes(db, folder):
+    """One is applied, one is obsolete, and one would leave a row that no message describes."""
+    ok(db, "CREATE TABLE t (id int PRIMARY KEY, a int, b int); INSERT INTO t SELECT generate_series(1, 3), 0, 0; CREATE TABLE child (id int REFERENCES t)")
+    ok(db, "INSERT INTO child SELECT id FROM t")
+    write(folder / "a", json_lines(*({"id": key, "a": -1} for key in (1, 2, 3)), {"id": 2, "a": 2, "b": 2}, {"id": 3, "a": 3}))
+    start(db, "file", "t", path=str(folder), delete_when="a < 0")
+    wait_for_messages(db, 1, 5)
+    ok(db, "DROP TABLE child; SELECT orochi.replay_dead_letters(1)")
+    wait_for(db, LETTERS, [("72000",)])
+    assert ok(db, "TABLE t ORDER BY id") == [("2", "2", "2"), ("3", "3", "0")]
+    alter(db, 1, order="arrival")
+    ok(db, "SELECT orochi.replay_dead_letters(1)")
+    wait_for(db, "TABLE t", [("2", "2", "2")])
+
+
+@pytest.mark.slow
+def test_replay_of_letters_from_insert_mode(db, folder):
+    """A duplicate is newer than its row. Another letter may be older."""
+    ok(db, "CREATE TABLE t (id int PRIMARY KEY, a int CONSTRAINT c CHECK (a > 0))")
+    write(folder / "a", json_lines({"id": 1, "a": 1}, {"id": 1, "a": 2}, {"id": 2, "a": -1}, {"id": 2, "a": 3}))
+    start(db, "file", "t", path=str(folder))
+    wait_for_messages(db, 1, 4)
+    alter(db, 1, mode="upsert")
+    ok(db, "ALTER TABLE t DROP CONSTRAINT c; SELECT orochi.replay_dead_letters(1)")
+    wait_for(db, LETTERS, [("72000",)])
+    assert ok(db, "TABLE t ORDER BY id") == [("1", "2"), ("2", "3")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("kind", "old", "new"), [("citext", "a", "A"), ("text COLLATE loose", "a", "A"), ("real", "-0", "0"), ("interval", "1 day", "24:00")])
+def test_replay_with_an_equal_key(db, folder, kind, old, new):
+    ok(db, f"""CREATE EXTENSION citext; CREATE COLLATION loose (PROVIDER = icu, LOCALE = 'und-u-ks-level2', DETERMINISTIC = false);
+        CREATE TABLE t (id {kind} PRIMARY KEY, a int CONSTRAINT c CHECK (a > 0))""")
+    write(folder / "a", json_lines({"id": old, "a": -1}, {"id": new, "a": 2}))
+    start(db, "file", "t", path=str(folder), mode="upsert")
+    wait_for_messages(db, 1, 2)
+    ok(db, "ALTER TABLE t DROP CONSTRAINT c; SELECT orochi.replay_dead_letters(1)")
+    wait_for(db, LETTERS, [])
+    assert ok(db, "SELECT a FROM t") == [("2",)]
 
 
 def test_triggers_see_every_change(db, folder):

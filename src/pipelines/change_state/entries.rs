@@ -3,6 +3,7 @@
 use super::Entry;
 use orochi_formats::change::Version;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The changes that a row's values come from.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -59,7 +60,7 @@ impl Entry for Handover {
     const PREFIX: u8 = b'h';
 }
 
-/// The only entry that never expires. Its key is empty.
+/// The only entry of a Debezium stream that never expires. Its key is empty.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 pub struct StreamState {
     /// The first change that was tracked.
@@ -73,4 +74,32 @@ pub struct StreamState {
 
 impl Entry for StreamState {
     const PREFIX: u8 = b's';
+}
+
+/// Without source positions: the stamps of a key's last changes, while the pipeline has dead letters.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub struct KeyHistory {
+    pub deleted: Option<i64>,
+    /// Since that delete, by the hash of the column's name.
+    pub assigned: BTreeMap<u32, i64>,
+}
+
+impl Entry for KeyHistory {
+    const PREFIX: u8 = b't';
+}
+
+/// Issues those stamps. Its key is empty.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct ArrivalClock {
+    /// Every change from this stamp on is in a [`KeyHistory`].
+    pub since: Option<i64>,
+    pub next: i64,
+    /// The hashes of the key's column names.
+    pub key: Option<Vec<u32>>,
+    /// Whether the pipeline was in insert mode before `since`.
+    pub follows_inserts: bool,
+}
+
+impl Entry for ArrivalClock {
+    const PREFIX: u8 = b'u';
 }

@@ -3,7 +3,7 @@
 mod entries;
 mod expiry;
 
-pub use entries::{Handover, KeyState, RowVersions, StreamState};
+pub use entries::{ArrivalClock, Handover, KeyHistory, KeyState, RowVersions, StreamState};
 pub use expiry::{Expiry, window};
 
 use super::catalog;

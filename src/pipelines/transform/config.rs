@@ -39,7 +39,7 @@ const DEBEZIUM_OPTIONS: [&str; 6] = [
     "replace_null_with_default",
     "ignore_warnings",
 ];
-const DEBEZIUM_UPSERT_OPTIONS: [&str; 3] = ["order", "order_window", "on_ambiguous_null"];
+const DEBEZIUM_UPSERT_OPTIONS: [&str; 2] = ["order_window", "on_ambiguous_null"];
 
 pub struct Config {
     pub mapping: BTreeMap<String, Rule>,
@@ -55,6 +55,8 @@ pub struct Config {
     pub is_debezium: bool,
     /// Whether changes are ordered by source position.
     pub is_ordered: bool,
+    /// Whether replays are ordered by the time at which their messages first arrived.
+    pub orders_replays: bool,
     pub on_truncate: OnTruncate,
     pub on_ambiguous_null: OnAmbiguousNull,
     /// `None` where every value is taken literally.
@@ -95,6 +97,7 @@ impl Config {
         for (names, applies, requirement) in [
             (&DEBEZIUM_OPTIONS[..], is_debezium, "a Debezium envelope"),
             (&DEBEZIUM_UPSERT_OPTIONS, is_debezium && is_upsert, "a Debezium envelope and mode \"upsert\""),
+            (&["order"], is_upsert, "mode \"upsert\""),
             (&["unavailable_value_placeholder"], is_debezium || is_upsert, "mode \"upsert\""),
         ] {
             if let Some(name) = names.iter().find(|name| !applies && options.json(name).is_some()) {
@@ -129,6 +132,7 @@ impl Config {
             is_debezium,
             envelope,
             is_ordered: is_debezium && is_upsert && options.text("order") != Some("arrival"),
+            orders_replays: !is_debezium && is_upsert && options.text("order") != Some("arrival"),
             on_truncate: match options.text("on_truncate") {
                 Some("ignore") => OnTruncate::Ignore,
                 Some("apply") if is_upsert => OnTruncate::Apply,

@@ -2,7 +2,6 @@
 //!
 //! The stored versions make any order correct. This one also satisfies the target's constraints, and finds TOASTed values.
 
-use super::Config;
 use super::debezium::{self, Change};
 use crate::pipelines::catalog::Definition;
 use crate::pipelines::message::Input;
@@ -11,7 +10,7 @@ use crate::pipelines::source::Batch;
 /// The indexes of all messages. Those of one origin stay in order.
 pub fn load_order(batch: &Batch, definition: &Definition) -> Vec<usize> {
     let mut order = Vec::from_iter(0..batch.len());
-    let config = Config::parse(&definition.options, definition.format).ok();
+    let config = definition.config();
     let Some(form) =
         config.filter(|config| config.is_ordered && batch.origins().len() > 1).and_then(|config| config.envelope)
     else {

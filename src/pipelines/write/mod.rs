@@ -1,10 +1,12 @@
 //! Writes transformed rows to the target, and isolates the messages that it rejects.
 
+mod arrival;
 mod ordered;
 mod schedule;
 mod statements;
 mod target;
 
+pub use arrival::ArrivalOrder;
 pub use ordered::{Event, OnAmbiguousNull, OnTruncate, Op, Policy};
 pub use statements::to_json;
 pub use target::Target;

@@ -283,7 +283,9 @@ impl Partition {
                 return Ok(Some(Mark { topic_id, loaded_epoch: None, ..mark }.at(self.reached)));
             }
             // Its position has come from the log's start, from transaction markers, or from a seek beyond the end.
-            (None, State::Reading) if mark.end().is_none() && self.reached == position && self.anchor_attempt != position => {
+            (None, State::Reading)
+                if mark.end().is_none() && self.reached == position && self.anchor_attempt != position =>
+            {
                 let anchored = Mark { topic_id, loaded_epoch: None, ..mark }.anchored(position, self.log_end(client)?);
                 self.anchor_attempt = position;
                 if anchored.anchor.is_none() {
@@ -371,7 +373,8 @@ impl Partition {
             if has_message && record.offset == first { self.mark.hash != Some(hash(record)) } else { !is_new };
         if is_unexpected || has_message && epochs == Some(Ordering::Less) {
             self.state = State::Diverged(record.epoch);
-        } else if matches!(self.continuity, Continuity::Unknown | Continuity::Idle) && epochs == Some(Ordering::Greater) {
+        } else if matches!(self.continuity, Continuity::Unknown | Continuity::Idle) && epochs == Some(Ordering::Greater)
+        {
             self.continuity = Continuity::Doubtful;
         } else {
             self.continuity = Continuity::Confirmed;

@@ -2,6 +2,8 @@
 
 use super::super::statements::{join, list, source};
 use super::{Changes, Target};
+use crate::pg::catalog::BuiltinType;
+use crate::pg::catalog::columns::Column;
 use crate::pg::memory::ScratchContext;
 use crate::pg::{server, spi};
 use crate::pipelines::sys::row_feed::Selection;
@@ -37,6 +39,37 @@ pub fn keys(changes: &Changes, rows: &[usize]) -> Vec<Vec<u8>> {
     let target = changes.target;
     let query = format!("SELECT {} FROM {}", key(target, "r"), source(target, &target.key));
     fetch(changes, rows, &query).into_iter().map(Option::unwrap_or_default).collect()
+}
+
+/// Keys that are the same for equal values in different spellings, such as `1.0` and `1`.
+pub fn normalized_keys(changes: &Changes, rows: &[usize]) -> Vec<Vec<u8>> {
+    if rows.is_empty() {
+        return Vec::new();
+    }
+    let target = changes.target;
+    let texts = list(target, &target.key, ", ", |column| format!("{}::pg_catalog.text", normalized(column)));
+    let query = format!("SELECT {} FROM {}", utf8(&format!("ARRAY[{texts}]")), source(target, &target.key));
+    fetch(changes, rows, &query).into_iter().map(Option::unwrap_or_default).collect()
+}
+
+fn normalized(column: &Column) -> String {
+    let value = format!("r.{}", column.sql_name);
+    let base = column.kind.base();
+    let nondeterministic = || {
+        let query = "SELECT oid::regcollation::text FROM pg_collation WHERE oid = $1 AND NOT collisdeterministic";
+        server::with_system_names(|| spi::one::<String>(query, &[column.kind.collation.into()]))
+    };
+    match BuiltinType::of(base.oid) {
+        Some(BuiltinType::Numeric) => format!("pg_catalog.trim_scale({value})"),
+        // This drops the sign of zero.
+        Some(BuiltinType::Float4 | BuiltinType::Float8) => format!("pg_catalog.float8pl({value}, 0)"),
+        Some(BuiltinType::Interval) => format!("pg_catalog.justify_interval({value})"),
+        _ if base.sql_name().ends_with(".citext") => format!("pg_catalog.lower({value}::pg_catalog.text)"),
+        _ => match nondeterministic() {
+            Some(collation) => format!("pg_catalog.hashtextextended({value}::pg_catalog.text COLLATE {collation}, 0)"),
+            None => value,
+        },
+    }
 }
 
 fn matches(changes: &Changes, rows: &[usize], outputs: &str, condition: &str) -> Vec<Option<Vec<u8>>> {

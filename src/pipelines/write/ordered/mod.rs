@@ -5,7 +5,7 @@
 
 mod ambiguous_null;
 mod key_change;
-mod lookup;
+pub(super) mod lookup;
 mod truncate;
 
 pub use ambiguous_null::OnAmbiguousNull;
@@ -14,7 +14,7 @@ pub use truncate::OnTruncate;
 use super::{Changes, Target};
 use crate::pipelines::change_state::{Entries, KeyState, RowVersions, StreamState};
 use crate::pipelines::dead_letters;
-use crate::pipelines::message::{LoadError, NO_DATA};
+use crate::pipelines::message::{LoadError, NO_DATA, SNAPSHOT_TOO_OLD};
 use crate::pipelines::sys::row_feed::{Cell, Evaluator};
 use ambiguous_null::{LARGE_BYTES, LargeValues};
 use key_change::KeyChanges;
@@ -24,7 +24,6 @@ use std::ops::Range;
 
 /// Of the dead letters that wait for one row, only so many are replayed automatically.
 const MAX_WAITING: usize = 1000;
-const SNAPSHOT_TOO_OLD: &str = "72000";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Op {
@@ -36,6 +35,7 @@ pub enum Op {
 }
 
 /// What the message of an upserted or deleted row says about it.
+#[derive(Clone)]
 pub struct Event {
     pub op: Op,
     pub version: Version,
