@@ -141,3 +141,26 @@ def test_expressions_run_as_the_owner(db, folder):
         assert ok(db, "SELECT * FROM orochi.pipeline_lag(1)") == []
     finally:
         perform(db, "RESET ROLE; DROP OWNED BY mapper; DROP ROLE mapper, onlooker")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("form", ["json", "csv", "parquet"])
+def test_exact_epochs(db, folder, form):
+    """Each column keeps the first number, and would drop a part of the second."""
+    for kind, unit, kept, refused in [
+        ("date", "s", "86400", "86401"), ("date", "days", "2", "2.5"), ("timestamp(0)", "ms", "-1000", "-1500"), ("timestamptz(3)", "us", "1000", "1001"),
+        ("timestamptz", "ns", "1735689600000001000", "1735689600000001001"), ("timestamp", "s", "1.000001", "1.0000001"),
+        ("time(0)", "ms", "1000", "1001"), ("interval", "ns", "1000", "999"), ("timestamp", "s", "1.0", "1.00000000000000000001"),
+    ]:
+        path = folder / f"a.{form}"
+        if form == "parquet":
+            ok(db, f"COPY (SELECT v::numeric(38, {len(refused.partition('.')[2])}) FROM (VALUES ({kept}), ({refused})) n (v)) TO '{path}'")
+        else:
+            write(path, f"v\n{kept}\n{refused}\n" if form == "csv" else f'{{"v": {kept}}}\n{{"v": {refused}}}\n')
+        ok(db, f"CREATE TABLE t (v {kind})")
+        pipeline = create(db, "file", "t", form, path=str(path), epoch={"v": unit}, exact=True)
+        found = f"SELECT action, error ~ 'exact' FROM orochi.preview_pipeline({pipeline})"
+        assert ok(db, found) == [("insert", None), ("reject", "t")], (kind, unit)
+        alter(db, pipeline, exact=False)
+        assert ok(db, found) == [("insert", None)] * 2
+        ok(db, f"SELECT orochi.drop_pipeline({pipeline}); DROP TABLE t")

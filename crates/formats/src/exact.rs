@@ -4,7 +4,7 @@ use crate::Malformed;
 use crate::inference::is_identifier;
 use crate::inference::temporal::{MAX_FRACTION_DIGITS, Parts};
 use crate::record::{Annotation, Item, Tag};
-use crate::typed::epoch::Unit;
+use crate::typed::epoch::{DAY, Number, Unit};
 use crate::typed::{ColumnType, Logical, Node};
 use apache_avro::BigDecimal;
 
@@ -35,6 +35,20 @@ pub(crate) fn check_node(node: Node, column: &ColumnType) -> Result<(), Malforme
     }
 }
 
+/// The same for a number of units since 1970 or since midnight.
+pub(crate) fn check_epoch(text: &str, number: Number, unit: Unit, column: &ColumnType) -> Result<(), Malformed> {
+    let (resolution, lost) = match column {
+        ColumnType::Date => (DAY, "its time of day"),
+        ColumnType::Time { precision: Some(precision) } | ColumnType::Timestamp { precision: Some(precision), .. } => {
+            (10_i128.pow((MAX_FRACTION_DIGITS as u32).saturating_sub(precision.unsigned_abs())), "digits")
+        }
+        _ => (1, "digits"),
+    };
+    let is_rounded =
+        number.has_finer_digits(unit) || number.microseconds(unit).is_some_and(|time| time % resolution != 0);
+    refuse(text, is_rounded.then_some(lost))
+}
+
 fn check_annotated(item: Item, column: &ColumnType) -> Result<(), Malformed> {
     let (annotation, value) = item.annotated()?;
     let Annotation::Connect(logical) = annotation else { return check_node(Node::Typed(value), column) };
@@ -60,7 +74,7 @@ fn check_scalar(text: &str, tag: Tag, column: &ColumnType) -> Result<(), Malform
     let lost = match (tag, column) {
         (_, ColumnType::Real | ColumnType::Float) if !fits_float(text, tag, column) => Some("digits"),
         (Tag::Date, _) => None,
-        // Option `epoch` says what such a number means.
+        // Its unit decides, in `check_epoch`.
         _ if tag.is_number() && column.is_temporal() => None,
         (Tag::Interval, ColumnType::Time { .. }) => Some("its sign and days"),
         (Tag::Timestamp | Tag::TimestampTz, ColumnType::TimeTz) => Some("its date"),

@@ -1,6 +1,6 @@
 //! Converts a value of a declared type into input for a column's type.
 
-use super::epoch::Unit;
+use super::epoch::{Number, Unit};
 use super::{Casts, ColumnType, Declared, Logical, Node, SqlType, cast, containers, logical, temporal};
 use crate::record::EMBEDDED_NULL;
 use crate::{Malformed, json, locale};
@@ -174,6 +174,13 @@ impl Converter {
             }
             (Logical::Duration(unit), _, Some(hints)) => hints.check_interval(raw, unit)?,
             _ => {}
+        }
+        if self.is_exact()
+            && let Logical::Time(unit) | Logical::Timestamp(unit) | Logical::Duration(unit) = logical
+            && logical::infinity(raw, unit).is_none()
+            && let Some(number) = Number::parse(raw)
+        {
+            crate::exact::check_epoch(raw, number, unit, column)?;
         }
         logical.decode(raw).map(Cow::Owned)
     }

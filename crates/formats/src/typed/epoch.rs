@@ -4,7 +4,7 @@ use crate::record::Date;
 use serde::{Deserialize, Serialize};
 
 const SECOND: i128 = 1_000_000;
-const DAY: i128 = 86_400 * SECOND;
+pub(crate) const DAY: i128 = 86_400 * SECOND;
 /// The years 1 to 9999, in microseconds. A time outside them means that the unit is wrong.
 pub const PLAUSIBLE: std::ops::Range<i128> = -719_162 * DAY..2_932_897 * DAY;
 
@@ -35,6 +35,8 @@ impl Unit {
 pub struct Number {
     digits: i128,
     exponent: i32,
+    /// Whether its fraction had more significant digits.
+    is_truncated: bool,
 }
 
 impl Number {
@@ -49,13 +51,14 @@ impl Number {
         if !fraction.bytes().all(|byte| byte.is_ascii_digit()) {
             return None;
         }
-        let fraction = &fraction[..fraction.len().min(18)];
+        let (fraction, rest) = fraction.split_at(fraction.len().min(18));
+        let is_truncated = rest.bytes().any(|byte| byte != b'0');
         let digits = [whole, fraction].concat().parse().ok()?;
-        Some(Self { digits, exponent: i32::from(exponent.parse::<i16>().ok()?) - fraction.len() as i32 })
+        Some(Self { digits, exponent: i32::from(exponent.parse::<i16>().ok()?) - fraction.len() as i32, is_truncated })
     }
 
-    /// Rounds down. `None` beyond 64 bits.
-    pub fn microseconds(self, unit: Unit) -> Option<i128> {
+    /// The number of microseconds, as digits and a power of ten.
+    fn scaled(self, unit: Unit) -> Option<(i128, i32)> {
         let (factor, shift) = match unit {
             Unit::Days => (86_400, 6),
             Unit::Seconds => (1, 6),
@@ -63,7 +66,18 @@ impl Number {
             Unit::Microseconds => (1, 0),
             Unit::Nanoseconds => (1, -3),
         };
-        let (digits, exponent) = (self.digits.checked_mul(factor)?, self.exponent + shift);
+        Some((self.digits.checked_mul(factor)?, self.exponent + shift))
+    }
+
+    /// Whether [`Self::microseconds`] would round.
+    pub fn has_finer_digits(self, unit: Unit) -> bool {
+        let Some((digits, exponent @ ..0)) = self.scaled(unit) else { return self.is_truncated };
+        self.is_truncated || 10_i128.checked_pow(exponent.unsigned_abs()).map_or(digits, |power| digits % power) != 0
+    }
+
+    /// Rounds down. `None` beyond 64 bits.
+    pub fn microseconds(self, unit: Unit) -> Option<i128> {
+        let (digits, exponent) = self.scaled(unit)?;
         let power = 10_i128.checked_pow(exponent.unsigned_abs())?;
         let result = if exponent < 0 { digits.div_euclid(power) } else { digits.checked_mul(power)? };
         i64::try_from(result).is_ok().then_some(result)

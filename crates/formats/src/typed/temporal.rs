@@ -99,6 +99,9 @@ impl Hints {
         if self.is_debezium && *column == ColumnType::Interval {
             self.check_interval(text, unit)?;
         }
+        if self.is_exact {
+            crate::exact::check_epoch(text, number, unit, column)?;
+        }
         // Milliseconds are still checked, since the source's precision may exceed the column's.
         let is_certain = self.is_debezium
             && matches!((column, unit), (ColumnType::Date, Unit::Days) | (_, Unit::Microseconds))
