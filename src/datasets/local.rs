@@ -109,8 +109,17 @@ impl<T> Walk<T> {
                     let child = child?;
                     let is_directory =
                         if recurses { child.file_type().is_ok_and(|kind| kind.is_dir()) } else { !rest.is_empty() };
-                    if step.matches(&child.file_name().to_string_lossy(), is_directory) {
+                    let name = child.file_name();
+                    let name = name.to_string_lossy();
+                    if step.matches(&name, is_directory) {
                         pending.push((child.path(), if recurses { steps } else { rest }));
+                    } else if let Some(tables) = &mut self.tables
+                        && name.starts_with('_')
+                        && let Some(table) = ManagedTable::suggested_by(&path.join("").to_string_lossy(), &name)
+                        && child.path().is_dir()
+                    {
+                        // The files of this directory are still pending, so they all see it.
+                        tables.insert(path.into(), Some(table));
                     }
                 }
             }

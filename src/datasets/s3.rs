@@ -103,11 +103,26 @@ impl Dataset {
         Ok(())
     }
 
+    /// Looks for a log of an unknown format among the skipped directories below the prefix.
+    fn suggested_table(&self, key: &str) -> Option<ManagedTable> {
+        let mut start = key.starts_with(&self.prefix).then(|| self.prefix.rfind('/').map_or(0, |slash| slash + 1))?;
+        while let Some(length) = key[start..].find('/') {
+            let end = start + length;
+            if let Some(table) = ManagedTable::suggested_by(&key[..start], &key[start..end])
+                && !self.selections.iter().any(|selection| selection.reaches(&key[..=end]))
+            {
+                return Some(table);
+            }
+            start = end + 1;
+        }
+        None
+    }
+
     fn reject_tables(&self, listed: &[Object]) -> Result<(), Problem> {
         let mut tables = listed
             .iter()
             .filter(|_| !self.ignores_table_log)
-            .filter_map(|object| ManagedTable::revealed_by(&object.key));
+            .filter_map(|object| ManagedTable::revealed_by(&object.key).or_else(|| self.suggested_table(&object.key)));
         match tables.find(|table| self.selections.iter().any(|selection| selection.reaches(&table.root))) {
             Some(table) => Err(Problem::Managed(ManagedTable { root: format!("{}{}", self.url, table.root), ..table })),
             None => Ok(()),

@@ -115,6 +115,28 @@ def test_table_formats_are_refused(db, lake):
     wait_for_ids(db, "piped", 1)
 
 
+def test_tables_without_a_known_log(db, lake):
+    """The log has another name, or is not there. Spark's plain files and Hadoop's job history are no table."""
+    ok(db, "CREATE TABLE t (id int)")
+    uuid = "0a1b2c3d-1111-2222-3333-444455556666"
+    for number, (kind, *paths) in enumerate([
+        ("unknown", "day=1/0.parquet", "_txn_log/0.json"), ("unknown", "0.parquet", "_versions/1.manifest"),
+        ("Iceberg", f"data/00000-3-{uuid}-0-00001.parquet"), ("Hudi", f"{uuid}-0_1-20-30_20250101120000000.parquet"),
+        ("Paimon", f"bucket-0/data-{uuid}-0.parquet"),
+    ]):
+        for path in paths:
+            lake.put(f"unlogged/{number}/{path}", one_row(db, 1))
+        for pattern in ("", "/**/*.parquet"):
+            fails(db, f"COPY t FROM '{lake.root}/unlogged/{number}{pattern}' (FORMAT parquet)", "0A000", kind)
+        ok(db, f"COPY t FROM '{lake.root}/unlogged/{number}' (FORMAT parquet, ignore_table_log)")
+    for path in (f"part-00000-{uuid}-c000.snappy.parquet", f"{uuid}-0.parquet", "_logs/history/job", "_metadata", "_kind=audit_log/0.parquet"):
+        lake.put(f"unlogged/_plain_log/{path}", one_row(db, 1))
+    assert ok(db, f"COPY t FROM '{lake.root}/unlogged/_plain_log' (FORMAT parquet); SELECT count(*) FROM t") == [("8",)]
+    pipeline = lake.pipe(db, "piped", "unlogged/0/")
+    wait_for_status(db, pipeline, "failing", "unknown format")
+    assert ok(db, "TABLE piped") == []
+
+
 @pytest.mark.parametrize(("name", "pattern", "options"), [("a.log", "*", {}), ("b.log", "", {"on_replace": "restart"})])
 def test_rotations_while_stopped(db, host, name, pattern, options):
     generations = [host.root / f"{name}{suffix}" for suffix in ("", ".1", ".2", ".3")]
