@@ -85,6 +85,43 @@ def test_refusal_is_a_repair_script(pair):
     assert pair.here("TABLE t") == [("1", "2")]
 
 
+@pytest.mark.parametrize("is_restored", [True, False])
+def test_rare_clauses(pair, is_restored):
+    pair.there("""CREATE EXTENSION citext; CREATE TYPE point3 AS (id int, v text); CREATE TABLE typed OF point3 (PRIMARY KEY (id));
+        CREATE TABLE t (id int PRIMARY KEY, v int); CREATE INDEX doubled ON t (id, (v * 2)); INSERT INTO t VALUES (1, 2); INSERT INTO typed VALUES (1, 'a');
+        CREATE MATERIALIZED VIEW m AS TABLE t; CREATE INDEX by_v ON m (v);
+        CREATE AGGREGATE largest(int) (SFUNC = int4larger, STYPE = int, SORTOP = >);
+        CREATE AGGREGATE total(int) (SFUNC = int4pl, STYPE = int, MSFUNC = int4pl, MINVFUNC = int4mi, MSTYPE = int,
+            MFINALFUNC = int4abs, MFINALFUNC_MODIFY = SHAREABLE);
+        CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+        CREATE TABLE p (id int PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE p0 PARTITION OF p DEFAULT;
+        CREATE TRIGGER stamp BEFORE UPDATE ON p FOR EACH ROW EXECUTE FUNCTION stamp(); ALTER TABLE p0 DISABLE TRIGGER stamp""")
+    if int(pair.there("SHOW server_version_num")[0][0]) >= 180000:
+        pair.there("ALTER TABLE t ADD NOT NULL v NO INHERIT")
+    if is_restored:
+        pair.restore_schema()
+    pair.create()
+    pair.there("""ALTER TABLE t CLUSTER ON doubled; ALTER TABLE typed CLUSTER ON typed_pkey; ALTER TABLE m CLUSTER ON by_v;
+        ALTER INDEX doubled ALTER 2 SET STATISTICS 7;
+        ALTER INDEX doubled DEPENDS ON EXTENSION citext; ALTER FUNCTION stamp DEPENDS ON EXTENSION citext; ALTER TABLE p0 ENABLE REPLICA TRIGGER stamp""")
+    pair.cut_over()
+    assert pair.here("TABLE typed") == [("1", "a")]
+
+
+def test_options_of_foreign_tables(pair):
+    """The wrapper has no handler, so it connects nowhere."""
+    for side in (pair.there, pair.here):
+        side("CREATE FOREIGN DATA WRAPPER w")
+    pair.there("""CREATE TABLE t (id int PRIMARY KEY); CREATE SERVER s TYPE 'a' VERSION '1' FOREIGN DATA WRAPPER w;
+        CREATE FOREIGN TABLE f (a text OPTIONS (column_name 'it''s', b '1') COLLATE "C", b int) SERVER s;
+        CREATE FOREIGN TABLE parent (c int) SERVER s; CREATE FOREIGN TABLE child (c int) INHERITS (parent) SERVER s""")
+    pair.create()
+    pair.here(pair.refusal())
+    pair.there("ALTER FOREIGN TABLE f ALTER b OPTIONS (column_name 'c')")
+    pair.here(pair.refusal())
+    pair.cut_over()
+
+
 def test_local_objects_stay(pair):
     pair.there(f"""CREATE ROLE {pair.database}; CREATE TABLE t (id int PRIMARY KEY, v int); CREATE TABLE secret (id int PRIMARY KEY);
         CREATE VIEW report AS SELECT 1 AS a; CREATE VIEW leak AS TABLE secret; ALTER TABLE t OWNER TO {pair.database}, ADD FOREIGN KEY (v) REFERENCES secret""")

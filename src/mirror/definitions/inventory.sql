@@ -16,7 +16,7 @@ relations AS MATERIALIZED (
             OR provider = 'orochi_cluster' AND objoid IN (SELECT partrelid FROM pg_partitioned_table WHERE partstrat = 'h')))),
 tables AS (SELECT * FROM relations WHERE is_read AND relkind <> 'S'),
 columns AS MATERIALIZED (
-    SELECT a.attrelid, a.attnum, a.attname, a.attnotnull, a.attgenerated, a.attidentity, a.attacl, a.attstattarget, a.attoptions, t.relkind, t.relispartition, t.relowner, t.name AS relation, d.oid AS attrdef, expression,
+    SELECT a.attrelid, a.attnum, a.attname, a.attnotnull, a.attgenerated, a.attidentity, a.attacl, a.attstattarget, a.attoptions, a.attfdwoptions, t.relkind, t.relispartition, t.relowner, t.name AS relation, d.oid AS attrdef, expression,
         format('%s.%I', t.name, a.attname) AS name, format('ALTER TABLE %s ALTER %I ', t.alone, a.attname) AS prefix,
         format_type(a.atttypid, a.atttypmod) AS type, concat(' COLLATE ' || nullif(a.attcollation, y.typcollation)::regcollation) AS collate_clause,
         CASE WHEN a.attgenerated <> '' THEN format(' GENERATED ALWAYS AS (%s) %s', expression, CASE a.attgenerated WHEN 's' THEN 'STORED' ELSE 'VIRTUAL' END) ELSE '' END AS generation
@@ -51,7 +51,8 @@ wholes (kind, class, oid, key, target, owner, definition, more) AS MATERIALIZED 
             concat(format('CREATE EVENT TRIGGER %I ON %I', evtname, evtevent), (SELECT ' WHEN TAG IN (' || string_agg(quote_literal(tag), ', ') || ')' FROM unnest(evttags) tag),
                 ' EXECUTE FUNCTION ', evtfoid::regprocedure, (SELECT format('; ALTER EVENT TRIGGER %I %s', evtname, action) FROM modes WHERE code = evtenabled)), '{"is_manual": true}'
         FROM pg_event_trigger WHERE (tableoid, oid) NOT IN (SELECT classid, objid FROM members)
-    UNION ALL SELECT 'other', s.tableoid, s.oid, format('server %I', srvname), format('SERVER %I', srvname), srvowner, format('CREATE SERVER %I FOREIGN DATA WRAPPER %I%s', srvname, fdwname,
+    UNION ALL SELECT 'other', s.tableoid, s.oid, format('server %I', srvname), format('SERVER %I', srvname), srvowner, format('CREATE SERVER %I%s FOREIGN DATA WRAPPER %I%s', srvname,
+            concat(' TYPE ' || quote_literal(srvtype), ' VERSION ' || quote_literal(srvversion)), fdwname,
             (SELECT ' OPTIONS (' || string_agg(format('%I %L', option_name, option_value), ', ' ORDER BY option_name) || ')' FROM pg_options_to_table(srvoptions))), '{"is_manual": true}'
         FROM pg_foreign_server s JOIN pg_foreign_data_wrapper w ON w.oid = srvfdw WHERE (s.tableoid, s.oid) NOT IN (SELECT classid, objid FROM members)
     UNION ALL SELECT 'sequence', 'pg_class'::regclass, oid, 'sequence ' || name, 'SEQUENCE ' || name, relowner, format('CREATE SEQUENCE %s AS %s %s', name, type, options),
@@ -66,7 +67,9 @@ wholes (kind, class, oid, key, target, owner, definition, more) AS MATERIALIZED 
                     (SELECT ' OPTIONS (' || string_agg(format('%I %L', option_name, option_value), ', ' ORDER BY option_name) || ')' FROM pg_options_to_table(ftoptions)))
                 FROM pg_foreign_table JOIN pg_foreign_server s ON s.oid = ftserver WHERE ftrelid = r.oid)),
             jsonb_build_object('relation', name, 'table', root::bigint, 'columns', c.fields, 'is_partition', relispartition, 'is_partitioned', relkind = 'p', 'is_manual', relkind = 'f')
-        FROM relations r LEFT JOIN (SELECT attrelid, string_agg(concat(quote_ident(attname), ' ', type, collate_clause, generation), ', ' ORDER BY attnum) AS list,
+        FROM relations r LEFT JOIN (SELECT attrelid, string_agg(concat(quote_ident(attname), ' ', type,
+                    (SELECT ' OPTIONS (' || string_agg(format('%I %L', option_name, option_value), ', ' ORDER BY option_name) || ')' FROM pg_options_to_table(attfdwoptions)),
+                    collate_clause, generation), ', ' ORDER BY attnum) AS list,
                 jsonb_agg(jsonb_build_array(attname, type, collate_clause, generation) ORDER BY attnum) AS fields
             FROM columns WHERE NOT relispartition GROUP BY 1) c ON attrelid = r.oid
         WHERE relkind IN ('r', 'p', 'f')),
@@ -78,7 +81,7 @@ parts (kind, class, oid, relation, key, target, definition, removal, more) AS MA
                 'relname', CASE WHEN contype IN ('p', 'u', 'x') THEN conname END)
         FROM tables t JOIN pg_constraint k ON conrelid = t.oid, pg_get_constraintdef(k.oid) definition WHERE contype IN ('p', 'f', 'u', 'c', 'x') AND conparentid = 0 AND coninhcount = 0
     UNION ALL SELECT 'not_null', k.tableoid, k.oid, attrelid, 'NOT NULL of ' || name, 'CONSTRAINT ' || quote_ident(conname) || ' ON ' || relation,
-            CASE WHEN NOT k.convalidated THEN format('ALTER TABLE %s ADD %s', relation, pg_get_constraintdef(k.oid)) ELSE prefix || 'SET NOT NULL' END, prefix || 'DROP NOT NULL',
+            CASE WHEN NOT k.convalidated OR k.connoinherit THEN format('ALTER TABLE %s ADD %s', relation, pg_get_constraintdef(k.oid)) ELSE prefix || 'SET NOT NULL' END, prefix || 'DROP NOT NULL',
             jsonb_build_object('column', attname, 'name', CASE coninhcount WHEN 0 THEN conname END)
         FROM columns LEFT JOIN pg_constraint k ON (conrelid, conkey[1], contype) = (attrelid, attnum, 'n')
         WHERE attnotnull AND (NOT relispartition OR (attrelid, attnum) IN (SELECT attrelid, attnum FROM inherited WHERE NOT parent_not_null))
@@ -99,6 +102,18 @@ parts (kind, class, oid, relation, key, target, definition, removal, more) AS MA
     UNION ALL SELECT 'setting', NULL, NULL, attrelid, option_name || ' of ' || name, NULL, format('%sSET (%I = %L)', prefix, option_name, option_value), format('%sRESET (%I)', prefix, option_name),
             jsonb_build_object('column', attname)
         FROM columns, pg_options_to_table(attoptions)
+    UNION ALL SELECT 'setting', NULL, NULL, t.oid, 'clustering index of ' || t.name, NULL, format('ALTER TABLE %s CLUSTER ON %I', t.name, x.relname), format('ALTER TABLE %s SET WITHOUT CLUSTER', t.name), NULL
+        FROM tables t JOIN pg_index ON indrelid = t.oid AND indisclustered JOIN pg_class x ON x.oid = indexrelid
+    UNION ALL SELECT 'setting', NULL, NULL, t.oid, format('statistics target of column %s of index %I on %s', a.attnum, x.relname, t.name), NULL, prefix || a.attstattarget, prefix || '-1', NULL
+        FROM tables t JOIN pg_index ON indrelid = t.oid AND indisvalid JOIN pg_class x ON x.oid = indexrelid AND NOT x.relispartition
+        JOIN pg_attribute a ON a.attrelid = x.oid AND indkey[a.attnum - 1] = 0 AND a.attstattarget >= 0, format('ALTER INDEX IF EXISTS %s ALTER %s SET STATISTICS ', x.oid::regclass, a.attnum) prefix
+    UNION ALL SELECT 'setting', NULL, NULL, t.oid, format('parent %s of %s', inhparent::regclass, t.name), NULL, format('ALTER TABLE %s INHERIT %s', t.name, inhparent::regclass),
+            format('ALTER TABLE %s NO INHERIT %s', t.name, inhparent::regclass), jsonb_build_object('position', inhseqno, 'needs', ARRAY[ARRAY[concat('pg_class'::regclass::oid, ' ', inhparent), '']])
+        FROM tables t JOIN pg_inherits ON inhrelid = t.oid WHERE relkind = 'f' AND NOT relispartition
+    -- The columns of a typed table cannot be altered, so it waits for the cutover.
+    UNION ALL SELECT 'write_setting', NULL, NULL, oid, 'type of ' || name, NULL, format('ALTER TABLE %s OF %s', name, reloftype::regtype), format('ALTER TABLE %s NOT OF', name),
+            jsonb_build_object('needs', ARRAY[ARRAY[concat('pg_type'::regclass::oid, ' ', reloftype), '']])
+        FROM tables WHERE reloftype <> 0
     UNION ALL SELECT 'index_name', NULL, NULL, t.oid, format('name of index %s on %s', pg_partition_root(x.oid), t.name), NULL, x.relname, NULL, jsonb_build_object('relname', x.relname)
         FROM tables t JOIN pg_index ON indrelid = t.oid JOIN pg_class x ON x.oid = indexrelid WHERE x.relispartition
     UNION ALL SELECT CASE WHEN indisunique THEN 'unique_index' ELSE 'index' END, x.tableoid, x.oid, t.oid, format('index %I on %s', x.relname, t.name), 'INDEX ' || x.oid::regclass,
@@ -113,6 +128,11 @@ parts (kind, class, oid, relation, key, target, definition, removal, more) AS MA
     UNION ALL SELECT 'trigger', g.tableoid, g.oid, t.oid, format('trigger %I on %s', tgname, t.name), format('TRIGGER %I ON %s', tgname, t.name),
             concat(pg_get_triggerdef(g.oid), (SELECT format('; ALTER TABLE %s %s TRIGGER %I', t.name, action, tgname) FROM modes WHERE code = tgenabled)), NULL, NULL
         FROM tables t JOIN pg_trigger g ON tgrelid = t.oid WHERE NOT tgisinternal AND tgparentid = 0 AND tgfoid::regproc::text !~ '^(orochi_internal|repack)\.'
+    UNION ALL SELECT 'trigger', NULL, NULL, t.oid, format('mode of trigger %I on %s', g.tgname, t.name), NULL,
+            format('ALTER TABLE %s %s TRIGGER %I', t.name, coalesce((SELECT action FROM modes WHERE code = g.tgenabled), 'ENABLE'), g.tgname),
+            format('ALTER TABLE %s %s TRIGGER %I', t.name, coalesce((SELECT action FROM modes WHERE code = p.tgenabled), 'ENABLE'), g.tgname), NULL
+        FROM tables t JOIN pg_trigger g ON g.tgrelid = t.oid JOIN pg_trigger p ON p.oid = g.tgparentid AND p.tgenabled <> g.tgenabled
+        WHERE g.tgconstrrelid = 0 AND g.tgfoid::regproc::text !~ '^(orochi_internal|repack)\.'
     UNION ALL SELECT 'trigger', w.tableoid, w.oid, t.oid, format('rule %I on %s', rulename, t.name), format('RULE %I ON %s', rulename, t.name),
             concat(rtrim(pg_get_ruledef(w.oid), ';'), (SELECT format('; ALTER TABLE %s %s RULE %I', t.name, action, rulename) FROM modes WHERE code = ev_enabled)), NULL, NULL
         FROM tables t JOIN pg_rewrite w ON ev_class = t.oid AND ev_type <> '1'
@@ -187,6 +207,9 @@ attributes (kind, class, oid, attname, key, definition, removal, more) AS (
             coalesce(nullif(grantee, 0)::regrole::text, 'PUBLIC') role, concat(privilege_type, ' (' || quote_ident(attname) || ')', ' ON ', target) privilege,
             coalesce('SET ROLE ' || replace(grantor::regrole::text, '%', '%%') || '; %s; RESET ROLE', '%s') as_grantor,
             concat(prefix, 'GRANT ', privilege, ' TO ', role, CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END) granting, concat(prefix, 'REVOKE ', privilege, ' FROM ', role, ' CASCADE') revoking
+    UNION ALL SELECT 'setting', class, n.oid, NULL, format('dependency of %s on extension %I', key, extname), format('ALTER %s DEPENDS ON EXTENSION %I', target, extname),
+            format('ALTER %s NO DEPENDS ON EXTENSION %I', target, extname), NULL
+        FROM named n JOIN pg_depend ON (classid, objid, deptype) = (class, n.oid, 'x') JOIN pg_extension e ON e.oid = refobjid
     -- A read-only database and a connection limit of 0 keep writers away from the source, and must not do so here.
     UNION ALL SELECT 'setting', class, oid, NULL, concat('setting ', name, ' of ', 'role ' || role || ' in ', 'the database'), format('%s SET %I TO %s', command, name, literal), format('%s RESET %I', command, name),
             jsonb_build_object('roles', array_remove(ARRAY[role], NULL), 'is_manual', name ~ '_libraries$', 'position', array_position(setconfig, item))

@@ -6,6 +6,7 @@ SELECT json_strip_nulls(json_build_object('version', c.version, 'membership', c.
         OR EXISTS (SELECT FROM pg_constraint WHERE (conrelid = m.oid OR confrelid = m.oid) AND conparentid = 0 AND coninhcount = 0)
         OR EXISTS (SELECT FROM pg_index JOIN pg_class x ON x.oid = indexrelid WHERE indrelid = m.oid AND NOT x.relispartition)
         OR EXISTS (SELECT FROM pg_trigger WHERE tgrelid = m.oid AND NOT tgisinternal AND tgparentid = 0)
+        OR EXISTS (SELECT FROM pg_trigger g JOIN pg_trigger p ON p.oid = g.tgparentid WHERE g.tgrelid = m.oid AND g.tgconstrrelid = 0 AND g.tgenabled <> p.tgenabled)
         OR EXISTS (SELECT FROM pg_depend WHERE (refclassid, refobjid) = ('pg_class'::regclass, m.oid)
             AND (classid IN ('pg_rewrite'::regclass, 'pg_policy'::regclass, 'pg_proc'::regclass, 'pg_statistic_ext'::regclass)
                 OR classid = 'pg_attrdef'::regclass AND objid NOT IN (SELECT oid FROM pg_attrdef WHERE adrelid = m.oid)))

@@ -40,6 +40,8 @@ objects (step, number, name, class, target, definition, owner) AS (
                 'MSFUNC = ' || nullif(a.aggmtransfn::oid, 0)::regproc, 'MINVFUNC = ' || nullif(a.aggminvtransfn::oid, 0)::regproc,
                 CASE WHEN a.aggmtransfn <> 0 THEN concat('MSTYPE = ', a.aggmtranstype::regtype, ', MSSPACE = ', a.aggmtransspace, ', MINITCOND = ' || quote_literal(a.aggminitval)) END,
                 'MFINALFUNC = ' || nullif(a.aggmfinalfn::oid, 0)::regproc, CASE WHEN a.aggmfinalextra THEN 'MFINALFUNC_EXTRA' END, CASE WHEN a.aggkind = 'h' THEN 'HYPOTHETICAL' END,
+                CASE WHEN a.aggmtransfn <> 0 THEN 'MFINALFUNC_MODIFY = ' || CASE a.aggmfinalmodify WHEN 'r' THEN 'READ_ONLY' WHEN 's' THEN 'SHAREABLE' ELSE 'READ_WRITE' END END,
+                (SELECT format('SORTOP = OPERATOR(%I.%s)', s.nspname, o.oprname) FROM pg_operator o JOIN pg_namespace s ON s.oid = o.oprnamespace WHERE o.oid = a.aggsortop),
                 'PARALLEL = ' || CASE p.proparallel WHEN 's' THEN 'SAFE' WHEN 'r' THEN 'RESTRICTED' ELSE 'UNSAFE' END)) FROM pg_aggregate a WHERE a.aggfnoid = p.oid) END, p.proowner
         FROM pg_proc p JOIN schemas n ON n.oid = p.pronamespace
     UNION ALL SELECT 3, o.oid::bigint, 'operator ' || o.oid::regoperator, 'pg_operator'::regclass, 'OPERATOR ' || o.oid::regoperator,
