@@ -47,6 +47,7 @@ pub extern "C-unwind" fn orochi_mirror_main(argument: Datum) {
     let Ok(id) = BackgroundWorker::get_extra().parse() else { return };
     crate::pg::server::threads::skip_destructors_at_exit();
     worker::begin_as(Oid::from((packed >> 32) as u32), Oid::from(packed as u32));
+    worker::mark_as_own();
     let _protection = ExitOnExhaustion::enter(None);
     worker::in_transaction(|| {
         worker::set(SHARED_SETTINGS);

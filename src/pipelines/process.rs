@@ -43,6 +43,7 @@ pub extern "C-unwind" fn orochi_pipeline_main(argument: Datum) {
     crate::pg::server::threads::skip_destructors_at_exit();
     retain_batch_memory();
     worker::begin_as(database, owner);
+    worker::mark_as_own();
     let backoff = Backoff::inherit(database, pipeline);
     let _protection = ExitOnExhaustion::enter(Some(out_of_memory::leave_marker));
     let memory = worker::WorkMemory::new();

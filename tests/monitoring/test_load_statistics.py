@@ -7,7 +7,7 @@ from decimal import Decimal
 
 import pytest
 
-from harness import machines, monitoring, process, settings
+from harness import machines, monitoring, pipelines, process, settings
 from harness.cluster import Cluster
 from harness.monitoring import MARKUP
 from harness.session import ok, perform
@@ -304,6 +304,20 @@ def test_steps_of_a_write_are_not_listed(pair, session):
     with configured(pair, "pg_stat_statements.track", "all"):
         pair.query("SELECT 1; UPDATE s.orders SET tenant = tenant + 1")
         assert ok(session, "SELECT toplevel, calls FROM orochi.stat_statements WHERE query ~ '^UPDATE' OR query = ''") == [("t", "1")]
+
+
+@pytest.mark.slow
+def test_statements_of_pipelines_are_not_listed(pair, session):
+    path = pair.servers[0].root / "orders.json"
+    ok(session, f"""COPY (VALUES ('{{"id": 1}}'), ('bad')) TO '{path}'; CREATE TABLE s.loaded (id int PRIMARY KEY)""")
+    pipeline = pipelines.start(session, "file", "s.loaded", path=str(path), mode="upsert")
+    try:
+        pipelines.wait_for(session, "TABLE s.loaded", [("1",)])
+        own = "WHERE query ~ 'orochi_[i]nternal'"
+        assert ok(session, f"SELECT FROM pg_stat_statements {own} AND query ~ 'pipeline_[r]ows'")
+        assert ok(session, f"SELECT query FROM orochi.stat_statements {own}") == []
+    finally:
+        ok(session, f"SELECT orochi.drop_pipeline({pipeline})")
 
 
 @pytest.mark.slow
