@@ -35,7 +35,7 @@ const TUPLE_COST: f64 = 0.25;
 const VALUE_COST: f64 = 0.05;
 /// Decoding and comparing a string or a uuid that no dictionary shares with other rows, in the same unit.
 const STRING_COST: f64 = 0.8;
-/// Looking a value up in the list of an IN, in the same unit.
+/// Looking a number up in the list of an IN, in the same unit.
 const LIST_COST: f64 = 0.1;
 /// Finding out that a stripe serves a heap block, in the same unit. Zone maps do not save it.
 const BLOCK_COST: f64 = 0.1;
@@ -246,7 +246,7 @@ fn path(root: Planner, rel: PlannerRel, workers: i32, index: Option<IndexUse>, c
     let from_heap = 1.0 - coverage;
     let scanned = from_heap + coverage * stripes.vectors;
     let deforming = from_heap * (TUPLE_COST + VALUE_COST * columns as f64) * costs::cpu_tuple_cost();
-    let lists = clauses.iter().filter(|clause| matches!(clause.view(), View::ScalarArrayOpExpr(_))).count();
+    let lists = clauses.iter().filter(|clause| searches_numbers(*clause)).count();
     let per_row = (1.0 + clauses.len() as f64) * BATCH_ROW_COST + lists as f64 * LIST_COST;
     let filtering = scanned * per_row * costs::cpu_tuple_cost();
     let decoding = coverage * stripes.vectors * decoding_cost(root, clauses);
@@ -262,6 +262,12 @@ fn path(root: Planner, rel: PlannerRel, workers: i32, index: Option<IndexUse>, c
         target = vectorizable(rel.target())
     );
     path.header()
+}
+
+/// Whether a condition is an IN list that is searched for each row. Strings are tested once per dictionary entry, or pay for their decoding.
+fn searches_numbers(clause: NodeRef) -> bool {
+    let View::ScalarArrayOpExpr(test) = clause.view() else { return false };
+    nodes!(test.args).get(0).is_some_and(|value| !matches!(kind_of(value.result_type()), Some(Kind::Bytes(_))))
 }
 
 /// The cost per row of decoding the columns that conditions test. Numbers and dictionary codes cost no more than their pages.
