@@ -11,6 +11,7 @@ import struct
 import pytest
 
 from harness import settings
+from harness.querygen_work import pairs_visited, plan_nodes
 from harness.session import blocks, ok, perform
 from harness.vectorized import configure, metric
 
@@ -268,3 +269,15 @@ def test_many_cheap_subqueries_are_planned_once(session, kind):
         outcome = in_schema(session, kind, f"EXPLAIN SELECT {outputs} FROM users u WHERE team = pg_temp.noted()")
         # PostgreSQL's own plan may come first.
         assert not outcome.error and len(outcome.notices) <= 2, outcome
+
+
+JOINS_ALL_PAIRS = pytest.mark.xfail(reason="a correlated IN on columnar tables joins all rows with equal values, and then groups them", strict=True)
+
+
+@pytest.mark.parametrize("kind", ["indexed", pytest.param("columnar", marks=JOINS_ALL_PAIRS)])
+def test_correlated_in_stops_at_its_first_match(session, kind):
+    """Each team has 60 users, and the second of them is a match at the latest."""
+    sql = "SELECT sum(id) FROM users u WHERE team IN (SELECT team FROM users x WHERE x.id <> u.id) OR is_new"
+    assert in_schema(session, kind, sql) == in_schema(session, "plain", sql)
+    plan = in_schema(session, kind, f"EXPLAIN (ANALYZE, FORMAT JSON) {sql}")
+    assert pairs_visited(plan_nodes(plan.rows), ()) < 10 * 1500
