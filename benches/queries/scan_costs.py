@@ -83,6 +83,8 @@ INDEX = Plan([{"Index Scan"}], WITHOUT_OROCHI | disabled("seqscan", "bitmapscan"
 INDEX_ONLY = Plan([{"Index Only Scan"}], INDEX.settings)
 SEQUENTIAL = Plan([{"Seq Scan"}], WITHOUT_OROCHI | disabled("indexscan", "bitmapscan"))
 STRIPES = Plan([{"VectorAggregate"}, {"ColumnstoreScan"}], disabled("indexscan", "bitmapscan"))
+#: With a costly filter, PostgreSQL may count the few remaining rows itself.
+FILTERED_STRIPES = Plan([{"ColumnstoreScan"}], STRIPES.settings)
 UNCACHED_STRIPES = Plan(STRIPES.nodes, STRIPES.settings | {"orochi.cache_size_mb": "1"})
 UNCOVERED = Plan([{"VectorAggregate"}, {"ColumnstoreScan", "HeapScan"}], STRIPES.settings)
 
@@ -254,7 +256,8 @@ def calibrate(calibration: Calibration, rows: int) -> list[Timing]:
     """Returns the timings of Orochi's scans."""
     calibration.run("Index scans", INDEX, scattered("sum(small)", rows))
     calibration.run("Bitmap scans", BITMAP, scattered("sum(small)", rows))
-    ours = calibration.run("Stripes", STRIPES, column_scans(COLUMNS, rows) + other_filters(rows) + mixed_scans(rows))
+    ours = calibration.run("Stripes", STRIPES, column_scans(COLUMNS, rows) + mixed_scans(rows))
+    ours += calibration.run("Stripes with other filters", FILTERED_STRIPES, other_filters(rows))
     strings = [column for column in COLUMNS if column.is_string]
     ours += calibration.run("Stripes without the string cache", UNCACHED_STRIPES, column_scans(strings, rows))
     pruned = pruned_scans(rows)
