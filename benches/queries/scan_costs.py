@@ -8,8 +8,9 @@ the default cost settings. Statements are prepared, and the time of an empty one
 
 The reference is the geometric mean of the time per cost unit of PostgreSQL's index-only and sequential scans, whose costs do not include seeks.
 "Fair cost" is the cost at which a plan would match the reference. For index scans it is what `execution/lookup_cost.rs` should charge before
-its margin. A column's output is measured for 0.2 % of the rows, because that is where a scan competes with a B-tree.
+its margin. A column's output is measured for all rows, and for 0.2 % of them, where a scan competes with a B-tree.
 Exits with 1 if a result differs or, at full size, if a plan cannot be forced or one of Orochi's takes over 3 times the reference per cost unit.
+The output of all rows is expected to miss that for unique strings and jsonb, because the planner charges only their pages.
 """
 
 import argparse
@@ -83,8 +84,8 @@ INDEX = Plan([{"Index Scan"}], WITHOUT_OROCHI | disabled("seqscan", "bitmapscan"
 INDEX_ONLY = Plan([{"Index Only Scan"}], INDEX.settings)
 SEQUENTIAL = Plan([{"Seq Scan"}], WITHOUT_OROCHI | disabled("indexscan", "bitmapscan"))
 STRIPES = Plan([{"VectorAggregate"}, {"ColumnstoreScan"}], disabled("indexscan", "bitmapscan"))
-#: With a costly filter, PostgreSQL may count the few remaining rows itself.
-FILTERED_STRIPES = Plan([{"ColumnstoreScan"}], STRIPES.settings)
+#: On the small table, the planner counts the rows of a string range with PostgreSQL's node.
+COLLATED_STRIPES = Plan([{"VectorAggregate", "Aggregate"}, {"ColumnstoreScan"}], STRIPES.settings)
 UNCACHED_STRIPES = Plan(STRIPES.nodes, STRIPES.settings | {"orochi.cache_size_mb": "1"})
 UNCOVERED = Plan([{"VectorAggregate"}, {"ColumnstoreScan", "HeapScan"}], STRIPES.settings)
 
@@ -211,8 +212,9 @@ def full_scan(title: str, aggregates: str, condition: str, rows: int) -> Case:
 
 def column_scans(columns: list[Column], rows: int) -> list[Case]:
     filters = [full_scan(f"filter: {column.title}", "count(*)", column.filter, rows) for column in columns]
-    outputs = [full_scan(f"output: {column.title}", column.aggregate, FEW_ROWS, rows) for column in columns]
-    return filters + outputs
+    outputs = [full_scan(f"output: {column.title}", column.aggregate, "true", rows) for column in columns]
+    few_outputs = [full_scan(f"output of 0.2 %: {column.title}", column.aggregate, FEW_ROWS, rows) for column in columns]
+    return filters + outputs + few_outputs
 
 
 def other_filters(rows: int) -> list[Case]:
@@ -224,7 +226,6 @@ def other_filters(rows: int) -> list[Case]:
         "uuid among 30": f"token IN ({values('md5({}::text)::uuid', 30)})",
         "text among 30": f"email IN ({values('md5({}::text)', 30)})",
         "int4 or int8": "small = 5000 OR big = 1000003",
-        "text range": "email BETWEEN '7' AND '8'",
         "text prefix": "email LIKE '700%'",
     }
     return [full_scan(f"filter: {title}", "count(*)", condition, rows) for title, condition in conditions.items()]
@@ -257,7 +258,9 @@ def calibrate(calibration: Calibration, rows: int) -> list[Timing]:
     calibration.run("Index scans", INDEX, scattered("sum(small)", rows))
     calibration.run("Bitmap scans", BITMAP, scattered("sum(small)", rows))
     ours = calibration.run("Stripes", STRIPES, column_scans(COLUMNS, rows) + mixed_scans(rows))
-    ours += calibration.run("Stripes with other filters", FILTERED_STRIPES, other_filters(rows))
+    ours += calibration.run("Stripes with other filters", STRIPES, other_filters(rows))
+    text_range = full_scan("filter: text range", "count(*)", "email BETWEEN '7' AND '8'", rows)
+    ours += calibration.run("Stripes with a collation", COLLATED_STRIPES, [text_range])
     strings = [column for column in COLUMNS if column.is_string]
     ours += calibration.run("Stripes without the string cache", UNCACHED_STRIPES, column_scans(strings, rows))
     pruned = pruned_scans(rows)
