@@ -35,7 +35,9 @@ def wait_for_coverage(session):
         change(session, "DO $$ BEGIN FOR i IN 1..50 LOOP PERFORM count(k) FROM t; END LOOP; END $$")
         return coverage(session) == 1
 
-    process.wait_until(lambda: coverage(session) > 0.5, 120, "the index covers most of its table")
+    # VACUUM skips a block that a scan has pinned, and the job does not repeat it for under 1 % of the blocks.
+    is_vacuumed = "SELECT FROM orochi.columnstore_status('t_columns') WHERE unvacuumed_blocks = 0 AND coverage > 0.5"
+    process.wait_until(lambda: ok(session, is_vacuumed), 120, "the table is vacuumed, and the index covers most of it")
     process.wait_until(lambda: coverage(session) == 1 or scan_and_ask(), 120, "the index covers its table")
     assert not ok(session, "SELECT * FROM orochi.columnstore_check('t')")
 
