@@ -14,39 +14,11 @@ use crate::pg::pg_sys::{Query, RangeTblEntry};
 use crate::pg::server::{guc, restored, session_settings};
 use pgrx::PgLogLevel;
 
-/// The beginning of the queries with which an ORM lists tables and views, and their conditions on `relkind`.
-const TABLE_LISTS: [(&str, &[&str]); 3] = [
-    // SQLAlchemy 2.
-    (
-        "SELECT pg_catalog.pg_class.relname \nFROM pg_catalog.pg_class JOIN pg_catalog.pg_namespace ON",
-        &["= ANY (ARRAY["],
-    ),
-    // SQLAlchemy 1.4.
-    (
-        "SELECT c.relname FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = ",
-        &["in ('r', 'p')", "IN ('v', 'm')"],
-    ),
-    // Active Record.
-    (
-        "SELECT c.relname FROM pg_class c LEFT JOIN pg_namespace n ON n.oid = c.relnamespace WHERE n.nspname = ",
-        &["IN ('r','p')", "IN ('v','m')", "IN ('r','v','m','p','f')"],
-    ),
-];
-
 /// Reports that a heuristic removes rows from the query that is being planned. The plan is not reused, because the next
 /// execution may have other settings, and has to be reported too.
 pub fn report_omission(level: PgLogLevel, message: String, hint: &str) {
     Report { message, hint: Some(hint.into()), ..Report::default() }.emit(level);
     guc::reset_plans(0, std::ptr::null_mut());
-}
-
-/// Whether a client's statement is an ORM's list of tables. Tracing libraries add comments around it.
-pub fn lists_tables(text: &str) -> bool {
-    let matches = |(start, kinds): &(&str, &[&str])| {
-        let condition = text.split_once(start).and_then(|(_, rest)| rest.split_once(".relkind "));
-        condition.is_some_and(|(_, condition)| kinds.iter().any(|kinds| condition.starts_with(kinds)))
-    };
-    settings::TABLE_LISTS.get() && TABLE_LISTS.iter().any(matches)
 }
 
 /// Whether a query reads `pg_constraint` by type, and cannot tell a foreign key from its copies for partitions.

@@ -9,7 +9,6 @@ pub(super) static DEBEZIUM: GucSetting<bool> = GucSetting::<bool>::new(true);
 pub(super) static PG_DUMP: GucSetting<bool> = GucSetting::<bool>::new(true);
 pub(super) static RESTORE: GucSetting<bool> = GucSetting::<bool>::new(true);
 pub(super) static SECRETS: GucSetting<bool> = GucSetting::<bool>::new(true);
-pub(super) static TABLE_LISTS: GucSetting<bool> = GucSetting::<bool>::new(true);
 
 /// Defines the settings. Called once, from `_PG_init`.
 pub fn init() {
@@ -19,7 +18,6 @@ pub fn init() {
         (c"orochi.recognize_pg_dump", c"Rewrites the catalog queries of pg_dump.", &PG_DUMP, Userset),
         (c"orochi.recognize_restore", c"Detects the restore of a dump by its settings.", &RESTORE, Userset),
         (c"orochi.recognize_secrets", c"Keeps statements that set secrets out of the log.", &SECRETS, Suset),
-        (c"orochi.recognize_table_lists", c"Hides shards and chunks from known ORMs.", &TABLE_LISTS, Userset),
     ] {
         boolean(text(name, description, c"When off, these statements are treated like any other."), setting, context);
     }

@@ -13,6 +13,7 @@ use crate::cluster::transaction::snapshot::release;
 use crate::cluster::{self, participant};
 use crate::columnar::write::write_buffer;
 use crate::hypertable::{self, guard};
+use crate::partitioning::parts::companion_ddl;
 use crate::partitioning::parts::statements::{self as parts, Next, Stage};
 use crate::pg::catalog::label;
 use crate::pg::commands::utility::{Origin, UtilityPlan};
@@ -331,8 +332,13 @@ impl Call {
                 }
                 // Only such a REINDEX can be concurrent, and its failure aborts the whole transaction.
                 NodeTag::T_ReindexStmt if self.is_top_level() && !state::is_block() => {
+                    self.require_reserve();
+                    let next = companion_ddl::reindex_after(statement);
                     columnar::reindex::begin();
                     run();
+                    if let Some(next) = next {
+                        self.run(next);
+                    }
                     columnar::reindex::end();
                 }
                 NodeTag::T_IndexStmt if self.is_subcommand() => guard::names::translated(run),

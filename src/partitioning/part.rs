@@ -13,7 +13,7 @@ use std::ffi::{CStr, CString};
 /// defaults to the parent's.
 pub fn create(table: Rel, stem: &CStr, suffix: &str, method: Option<&str>) -> Oid {
     let suffix = CString::new(suffix).unwrap_or_default();
-    let schema = super::parts::schema::home(table.oid()).unwrap_or(table.schema());
+    let schema = super::parts::schema::prepare_home(table.oid()).unwrap_or(table.schema());
     let own = names::choose_relation(schema, stem, None, &suffix);
     let name = qualified_name(schema, &own);
     let parent = table.sql_name();

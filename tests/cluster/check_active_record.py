@@ -8,11 +8,9 @@ from harness import rollups
 from harness.session import ok
 
 SCRIPT = """
-ActiveRecord::Base.establish_connection(adapter: "postgresql", host: "127.0.0.1", username: "postgres", port: ARGV[0], database: ARGV[1])
+ActiveRecord::Base.establish_connection(adapter: "postgresql", host: "127.0.0.1", username: "postgres", port: ARGV[0], database: ARGV[1], schema_search_path: "public")
 db = ActiveRecord::Base.connection
-lists = [db.tables, db.views, db.data_sources]
-db.execute("SET orochi.recognize_table_lists = off")
-puts JSON.generate(lists + [db.tables])
+puts JSON.generate([db.tables, db.views, db.data_sources])
 """
 
 
@@ -21,6 +19,5 @@ def test_lists_omit_parts(server, database):
         ok(session, f"{rollups.TABLE}; {rollups.FILL}")
         rollups.create_all(session)
     output = subprocess.check_output(["ruby", "-rjson", "-ractive_record", "-e", SCRIPT, str(server.port), database])
-    tables, views, both, unfiltered = map(set, json.loads(output))
+    tables, views, both = map(set, json.loads(output))
     assert (tables, views, both) == ({"m"}, set(rollups.DEFINITIONS), tables | views)
-    assert unfiltered > tables

@@ -36,7 +36,7 @@ def heartbeat(server, **fields):
 def test_new_clusters_are_current(cluster):
     assert {server.scalar(sql) for server in cluster.servers for sql in (VERSION, FINALIZE)} == {"4"}
     first = cluster.servers[0]
-    assert heartbeat(first, protocol={"min": 2, "max": 9})["Beat"]["protocol"] == {"min": 1, "max": 4}
+    assert heartbeat(first, protocol={"min": 2, "max": 9})["Beat"]["protocol"] == {"min": 1, "max": 5}
     end = {"node": 1, "epoch": 0}
     for fields, text in ({}, "protocol version 1,"), ({"protocol": {"min": 8, "max": 9}}, "protocol versions 8 to 9,"):
         assert text in heartbeat(first, **fields)["Misdirected"]

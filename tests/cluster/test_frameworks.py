@@ -163,9 +163,8 @@ def test_reflection_omits_parts(server, database, monkeypatch):
     with closing(server.connect(database, options=rollups.PATH)) as session:
         ok(session, f"{rollups.TABLE}; {rollups.FILL}; CREATE TABLE own (i int) PARTITION BY LIST (i); CREATE TABLE own_rest PARTITION OF own DEFAULT")
         rollups.create_all(session)
-    url = sa.URL.create("postgresql+psycopg", "postgres", None, "127.0.0.1", server.port, database)
+    url = sa.URL.create("postgresql+psycopg", "postgres", None, "127.0.0.1", server.port, database, {"options": "-c search_path=public"})
     inspector = sa.inspect(sa.create_engine(url, poolclass=sa.NullPool))
     assert set(inspector.get_table_names()) == {"m", "own", "own_rest"}
     assert set(inspector.get_view_names()) == set(rollups.DEFINITIONS)
-    unfiltered = sa.create_engine(url, poolclass=sa.NullPool, connect_args={"options": "-c orochi.recognize_table_lists=off"})
-    assert set(sa.inspect(unfiltered).get_table_names()) > {"m", "own", "own_rest"}
+    assert inspector.get_table_names(schema="_public_parts")

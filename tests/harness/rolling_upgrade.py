@@ -21,7 +21,7 @@ from .session import connect
 #: Those that scripts/build-previous knows, newest first.
 RELEASES = ("0.6.0", "0.5.0", "0.4.0", "0.3.0")
 #: That of this release. Not every release raises it.
-CLUSTER_VERSION = "4"
+CLUSTER_VERSION = "5"
 TIMEOUT = 180
 TABLES = ("orders", "facts", "readings", "kinds")
 #: Each write stores a row for each key, and so reaches all nodes.

@@ -30,6 +30,7 @@ _BASE_CONFIG = {
     "log_checkpoints": "off",
     "orochi.processors": "64",  # plans are the same on every machine
     "timezone": "UTC",
+    "search_path": '"$user", public, _public_parts',  # tests name chunks and shards without their schema
     "lc_messages": "C",
     "log_min_error_statement": "panic",  # tests report the statements that fail themselves
 }

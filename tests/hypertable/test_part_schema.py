@@ -1,4 +1,4 @@
-"""Chunks and shards in a schema of the user's choice."""
+"""Chunks and shards in the companion of their table's schema, or in one of the user's choice."""
 
 import pytest
 
@@ -18,7 +18,7 @@ def test_parts_stay_in_their_schema(server, database):
     session = server.connect(database)
     ok(session, f"CREATE SCHEMA other; {HYPERTABLE.format('m')}; SET search_path = public, other")
     steps = [
-        ("SELECT", "public"),
+        ("SELECT", "_public_parts"),
         ("""SELECT orochi.set_part_schema('m', 'My "parts"')""", 'My "parts"'),
         ('''ALTER SCHEMA "My ""parts""" RENAME TO parts''', "parts"),
         ("ALTER TABLE m SET SCHEMA other", "parts"),
@@ -26,13 +26,90 @@ def test_parts_stay_in_their_schema(server, database):
         ("CALL orochi.merge_chunks('m', 20, 100)", "parts"),
         ("CREATE INDEX CONCURRENTLY ON m (at DESC)", "parts"),
         ("SELECT orochi.create_distributed_table('m', 'at', 2)", "parts"),
-        ("DROP SCHEMA parts CASCADE; CREATE SCHEMA parts", "other"),
-        ("SELECT orochi.set_part_schema('m', 'parts'); SELECT orochi.set_part_schema('m', NULL)", "other"),
+        ("DROP SCHEMA parts CASCADE; CREATE SCHEMA parts", "_other_parts"),
+        ("SELECT orochi.set_part_schema('m', 'parts'); SELECT orochi.set_part_schema('m', NULL)", "_other_parts"),
+        ("ALTER SCHEMA other RENAME TO new; CREATE SCHEMA other; SET search_path = public, new", "_new_parts"),
+        ("DROP SCHEMA _new_parts CASCADE; SELECT orochi.set_part_schema('m', NULL)", "_new_parts"),
+        ("ALTER TABLE m SET SCHEMA public", "_public_parts"),
+        ("SELECT orochi.set_part_schema('m', 'public')", "public"),
     ]
     for number, (statement, expected) in enumerate(steps, 1):
         ok(session, statement)
         assert ok(session, f"INSERT INTO m VALUES ({number * 100}); SELECT count(*) FROM m") == [(str(25 + number),)]
         assert schemas(session, "m") == [expected], statement
+
+
+DAILY = "CREATE MATERIALIZED VIEW {0}.tens WITH (orochi.continuous) AS SELECT orochi.time_bucket(10, at), count(*) FROM {0}.m GROUP BY 1"
+RELATIONS = "SELECT relname FROM pg_class WHERE relnamespace = '{}'::regnamespace AND relkind IN ('r', 'p', 'v') ORDER BY 1"
+
+
+def test_a_schema_has_only_what_its_user_has_created(server, database):
+    session = server.connect(database)
+    ok(session, f"{HYPERTABLE.format('m')}; CREATE TABLE d (k int); SELECT orochi.create_distributed_table('d', 'k', 2)")
+    ok(session, DAILY.format("public"))
+    assert ok(session, RELATIONS.format("public")) == [("d",), ("m",), ("tens",)]
+    for statement in ("DROP TABLE _public_parts._tens_data CASCADE", "DROP VIEW _public_parts._tens_query CASCADE", "DROP SCHEMA _public_parts CASCADE"):
+        assert perform(session, statement).error[0] == "2BP01", statement
+    assert perform(session, "ALTER SCHEMA _public_parts RENAME TO mine").error[0] == "0A000"
+    ok(session, "DROP SCHEMA public CASCADE")
+    assert ok(session, "SELECT to_regnamespace('_public_parts')") == [(None,)]
+
+
+@pytest.mark.slow
+def test_parts_in_their_tables_schema_are_protected(server, database):
+    """Earlier versions have left them there."""
+    session = server.connect(database)
+    ok(session, f"{HYPERTABLE.format('m')}; CREATE TABLE d (k int); SELECT orochi.create_distributed_table('d', 'k', 2)")
+    ok(session, """ALTER TABLE _public_parts.m_0 SET SCHEMA public; ALTER TABLE _public_parts.d_shard_0 SET SCHEMA public;
+        CREATE TABLE own PARTITION OF m FOR VALUES FROM (100) TO (110); DROP TABLE own""")
+    for statement in ("DROP TABLE public.m_0", "DROP TABLE IF EXISTS public.m_0 CASCADE", "DROP TABLE public.d_shard_0"):
+        assert perform(session, statement).error[0] == "2BP01", statement
+    ok(session, "BEGIN; DROP TABLE public.m_0, m; ROLLBACK; BEGIN; SELECT orochi.drop_chunks('m', 10); ROLLBACK")
+    ok(session, "SELECT orochi.set_part_schema('m', NULL); DROP TABLE _public_parts.m_0")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("schema", ["private", "ä" * 31])
+def test_the_companion_follows_the_privileges_of_its_schema(server, database, schema):
+    session = server.connect(database)
+    ok(session, f"CREATE SCHEMA {schema} AUTHORIZATION pg_monitor; SET ROLE pg_monitor; {HYPERTABLE.format(f'{schema}.m')}")
+    ok(session, f"CREATE INDEX ON {schema}.m (at DESC); GRANT SELECT ON {schema}.m TO PUBLIC; RESET ROLE")
+    [(chunk,), *_] = ok(session, f"SELECT orochi.show_chunks('{schema}.m')")
+    for change, is_permitted in [("SELECT", False), (f"GRANT USAGE ON SCHEMA {schema} TO PUBLIC", True), (f"REVOKE ALL ON SCHEMA {schema} FROM PUBLIC", False),
+                                 (f"ALTER SCHEMA {schema} OWNER TO pg_checkpoint", True)]:
+        ok(session, f"RESET ROLE; {change}; SET ROLE pg_checkpoint")
+        assert (perform(session, f"TABLE {chunk}").error is None) == is_permitted, change
+    ok(session, "RESET ROLE")
+    files = f"SELECT relfilenode FROM pg_class JOIN pg_index ON indexrelid = oid WHERE indrelid = '{chunk}'::regclass"
+    before = ok(session, files)
+    ok(session, f"REINDEX SCHEMA {schema}")
+    assert not set(before) & set(ok(session, files))
+    ok(session, f"DROP TABLE {schema}.m; DROP SCHEMA {schema}")
+    assert not ok(session, "SELECT FROM pg_namespace WHERE nspname LIKE '%parts'")
+
+
+@pytest.mark.slow
+def test_another_roles_schema_is_no_companion(server, database):
+    session = server.connect(database)
+    ok(session, f"CREATE SCHEMA _public_parts AUTHORIZATION pg_monitor; {HYPERTABLE.format('m')}")
+    assert schemas(session, "m") == ["public"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", ["-n a", "-N b", "-t a.m -t a.tens", "-t a.*"])
+def test_dumps_have_the_companion(server, database, options):
+    """The sealed history of an aggregate is only in its storage."""
+    session = server.connect(database)
+    ok(session, f"CREATE SCHEMA a; CREATE SCHEMA b; {HYPERTABLE.format('a.m')}; {HYPERTABLE.format('b.m')}")
+    ok(session, DAILY.format("a"))
+    ok(session, "SELECT orochi.drop_chunks('a.m', 10)")
+    content = "SELECT (SELECT count(*) FROM a.m), (SELECT sum(count) FROM a.tens), (SELECT count(*) FROM b.m)"
+    assert ok(session, content) == [("16", "25", "25")]
+    dump = server.run("pg_dump", *options.split(), server.dsn(database)).stdout
+    ok(session, "DROP SCHEMA a CASCADE" + "; CREATE SCHEMA a" * options.startswith("-t"))
+    server.psql(dump, database)
+    assert ok(session, content) == [("16", "25", "25")]
+    assert ok(session, RELATIONS.format("a")) == [("m",), ("tens",)]
 
 
 def test_privileges_and_publications(server, database):
@@ -57,7 +134,7 @@ def test_associated_schema(server, database):
     ok(session, "CREATE TABLE b (at date NOT NULL) WITH (tsdb.hypertable, tsdb.partition_column = 'at', tsdb.associated_schema = 'parts')")
     ok(session, "INSERT INTO a VALUES ('2025-01-01'); INSERT INTO b TABLE a")
     ok(session, "CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS SELECT time_bucket('1 day', at), count(*) FROM a GROUP BY 1")
-    assert [schemas(session, table) for table in ("a", "b", "_daily_data")] == [["parts"]] * 3
+    assert [schemas(session, table) for table in ("a", "b", "_public_parts._daily_data")] == [["parts"]] * 3
     assert ok(session, "SELECT DISTINCT associated_schema_name FROM _timescaledb_catalog.hypertable") == [("parts",)]
 
 
@@ -101,7 +178,7 @@ def test_cluster(installation, make_server):
         check("renamed")
         dump = first.run("pg_dump", "-n", "app", first.dsn()).stdout
         ok(session, "DROP SCHEMA renamed CASCADE")
-        check("app")
+        check("_app_parts")
         ok(session, "DROP SCHEMA app CASCADE")
         first.psql(dump)
         check("renamed")

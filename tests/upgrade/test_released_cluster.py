@@ -185,7 +185,7 @@ def test_upgrade_in_place(postgres_15, copies, released):
             use_statement_with_parts(cluster.servers[0])
             if released >= "0.4.0":
                 use_mirror(*cluster.servers[:2], turn)
-            if version == released and CLUSTER_VERSION_OF[released] in ("2", "3"):
+            if version == released and CLUSTER_VERSION_OF[released] in ("2", "3", "4"):
                 assert perform(sessions[0], "SELECT orochi.finalize_upgrade()").error[0] == "55000"
             for session in sessions:
                 assert ok(session, VERSION) == [(version,)]
@@ -207,7 +207,7 @@ def test_upgrade_in_place(postgres_15, copies, released):
             use_replicas(cluster)
         assert cluster.scalar("SELECT orochi.cluster_version()", node=2) == CLUSTER_VERSION_OF[released]
         finalize(cluster.connect(2))
-        assert cluster.scalar("SELECT orochi.cluster_version()", node=2) == fresh.scalar("SELECT orochi.cluster_version()") == "4"
+        assert cluster.scalar("SELECT orochi.cluster_version()", node=2) == fresh.scalar("SELECT orochi.cluster_version()") == "5"
         use_statement_with_parts(cluster.servers[0 if released == "0.2.0-dev" else 2])
 
 

@@ -18,7 +18,9 @@ impl Version {
     pub const V3: Self = Self(3);
     /// Orochi 0.6.0.
     pub const V4: Self = Self(4);
-    pub const CURRENT: Self = Self::V4;
+    /// Orochi 0.7.0.
+    pub const V5: Self = Self(5);
+    pub const CURRENT: Self = Self::V5;
 
     /// The highest version whose SQL objects an installed extension has.
     pub fn of_extension(version: &str) -> Self {
@@ -26,7 +28,8 @@ impl Version {
             "0.1.0" | "0.2.0-dev" | "0.3.0" => Self::V1,
             "0.4.0" => Self::V2,
             "0.5.0" => Self::V3,
-            _ => Self::V4,
+            "0.6.0" => Self::V4,
+            _ => Self::V5,
         }
     }
 

@@ -16,7 +16,7 @@ use pgrx::{PgSqlErrorCode, pg_extern};
 #[pg_extern(sql = r#"
 CREATE FUNCTION orochi.set_part_schema(table_name regclass, schema_name text) RETURNS void
     LANGUAGE c VOLATILE PARALLEL UNSAFE AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
-COMMENT ON FUNCTION orochi.set_part_schema(regclass, text) IS 'keeps the chunks and shards of a table in another schema, or with NULL in its own';
+COMMENT ON FUNCTION orochi.set_part_schema(regclass, text) IS 'keeps the chunks and shards of a table in another schema, or with NULL in the default one';
 "#)]
 fn set_part_schema(table_name: RegClass, schema_name: Option<&str>) {
     server::forbid_if_read_only(c"orochi.set_part_schema()");
@@ -77,6 +77,8 @@ pub fn apply_default(table: Oid) {
     {
         set(table, Some(&name));
     }
+    // Workers that create the first chunks of two tables at once could not wait for each other.
+    schema::prepare_home(table);
 }
 
 /// Calls `distribute`, and applies the default to each table that it has given shards. Foreign keys can add tables.

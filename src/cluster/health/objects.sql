@@ -1,6 +1,6 @@
 -- The inventory of roles, schemas, extensions, types and functions; drift.rs names the columns. Every user sees the result, so it has no password and no function body.
--- It continues a WITH list that has extensible_objects.sql.
-schemas AS (SELECT *, 'schema ' || quote_ident(nspname) AS name FROM pg_namespace WHERE nspname !~ '^pg_' AND nspname NOT IN ('information_schema', 'orochi', 'orochi_internal')),
+-- It continues a WITH list that has extensible_objects.sql. Each node creates the schemas of parts when it needs them.
+schemas AS (SELECT *, 'schema ' || quote_ident(nspname) AS name FROM pg_namespace WHERE nspname !~ '^pg_|^_.*_parts$' AND nspname NOT IN ('information_schema', 'orochi', 'orochi_internal')),
 members AS (SELECT classid, objid FROM pg_depend WHERE deptype IN ('e', 'i') AND classid IN ('pg_proc'::regclass, 'pg_type'::regclass))
 -- The bootstrap superuser may have another name on each node.
 SELECT 'role ' || quote_ident(rolname), NULL::text, attributes, oid >= 16384,

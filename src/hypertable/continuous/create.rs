@@ -3,7 +3,7 @@
 use super::aggregate::Aggregate;
 use super::options::Options;
 use super::shape::{self, Shape};
-use super::{distribute, fetch, refresh, state, table_ddl, triggers, validate};
+use super::{distribute, fetch, refresh, state, table_ddl, triggers, validate, view_ddl};
 use crate::cluster::ddl::call_propagation;
 use crate::cluster::metadata::definition::Distribution;
 use crate::hypertable::definition::{self, Definition};
@@ -107,6 +107,7 @@ impl NewAggregate<'_> {
                 self.create_parts(oid_of(&definition), &shape)
             });
             let aggregate = Aggregate::owned(view, LockMode::AccessExclusive);
+            view_ddl::gather_parts(&aggregate);
             state::lock(&aggregate);
             self.options.apply(&aggregate);
             if Distribution::of(shape.hypertable).is_some() {

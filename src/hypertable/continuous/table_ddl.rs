@@ -9,13 +9,15 @@ use crate::cluster::ddl::is_here;
 use crate::hypertable::definition::TimeColumn;
 use crate::hypertable::span::Span;
 use crate::partitioning::parts::{self, FollowUp, Stage};
-use crate::pg::catalog::RelKind;
 use crate::pg::catalog::relations::{self, sql_name};
+use crate::pg::catalog::{RelKind, lookup};
+use crate::pg::error::OrochiError;
 use crate::pg::node::parse_tree::Utility;
-use crate::pg::node::{NodeRef, Ref, child, children, field, items};
+use crate::pg::node::{NodeRef, Ref, child, children, field, items, nodes};
 use crate::pg::pg_sys::{self, DropBehavior, ObjectType, Oid};
 use crate::pg::session_state::Scoped;
 use crate::pg::{LockMode, OpenRel, partition, server, spi};
+use pgrx::PgSqlErrorCode;
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -187,7 +189,35 @@ fn alteration(table: Oid, command: Ref<pg_sys::AlterTableCmd>) -> Option<Effect>
     None
 }
 
+/// Refuses a drop that would reach an aggregate, with its history, through one of the relations behind its view.
+fn forbid_dropping_parts(statement: Ref<pg_sys::DropStmt>) {
+    let named = match statement.removeType {
+        ObjectType::OBJECT_TABLE | ObjectType::OBJECT_VIEW => Vec::from_iter(dropped(statement)),
+        ObjectType::OBJECT_SCHEMA => {
+            let names = nodes!(statement.objects).iter().filter_map(NodeRef::owned_string);
+            let schemas = Vec::from_iter(names.filter_map(|name| lookup::schema(&name)));
+            let parts = Aggregate::all().into_iter().flat_map(|aggregate| aggregate.parts());
+            parts.filter(|part| schemas.contains(&lookup::relation_schema(*part))).collect()
+        }
+        _ => return,
+    };
+    for part in named.iter().copied() {
+        if let Some(aggregate) = Aggregate::of_part(part).filter(|found| !named.contains(&found.view)) {
+            OrochiError::OperationFailed {
+                what: format!("cannot drop {} because continuous aggregate {} requires it", sql_name(part), aggregate.name()),
+                sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
+                detail: "The drop would cascade to the aggregate and its history.".into(),
+                hint: Some("Drop the aggregate instead."),
+            }
+            .raise();
+        }
+    }
+}
+
 fn collect_drop(statement: Ref<pg_sys::DropStmt>, effects: &mut Vec<Effect>) {
+    if statement.cascades() {
+        forbid_dropping_parts(statement);
+    }
     match statement.removeType {
         ObjectType::OBJECT_TABLE => effects.extend(dropped(statement).filter_map(removal)),
         ObjectType::OBJECT_SCHEMA if !Aggregate::all().is_empty() => {

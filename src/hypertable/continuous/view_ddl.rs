@@ -7,9 +7,11 @@ use super::parse_tree::{dropped, qualified_relation, range_var, relation, string
 use super::refresh::{self, Refresh};
 use super::{invoker, privileges, retention, shape, state, table_ddl, unsupported};
 use crate::cluster::ddl::{call_propagation, is_here};
+use crate::cluster::metadata::map::{self, Version};
 use crate::hypertable::span::Span;
+use crate::partitioning::parts::companion;
 use crate::pg::catalog::relations::{self, sql_name};
-use crate::pg::catalog::{self, lookup};
+use crate::pg::catalog::{self, lookup, names};
 use crate::pg::commands::set_schema::replacement_name;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::node::parse_tree::Utility;
@@ -123,28 +125,44 @@ fn drop_several(statement: Ref<pg_sys::DropStmt>) -> Option<()> {
     Some(())
 }
 
-/// Moves an aggregate with its parts, which are renamed if their names are taken. A part alone can only move to the view's schema.
+/// Moves an aggregate with its parts. A part alone can only move to the view's schema, or to the companion of that.
 fn set_schema(statement: Ref<pg_sys::AlterObjectSchemaStmt>) -> Option<()> {
     let target = relation(field!(statement.relation))?;
     let aggregate = Aggregate::of_part(target)?;
     let schema = lookup::required_schema(c_string!(statement.newschema)?);
     if target != aggregate.view {
-        relations::class(aggregate.view).filter(|view| view.relnamespace != schema)?;
+        let own = lookup::relation_schema(aggregate.view);
+        if schema == own || Some(schema) == companion::of(own) {
+            return None;
+        }
         let what = format!("cannot change the schema of {}", sql_name(target));
         let detail = format!("The relation belongs to continuous aggregate {}.", aggregate.name());
         unsupported(what, detail, "Change the schema of the aggregate.").raise();
     }
-    let action = format!("SET SCHEMA {}", quote_identifier(string!(statement.newschema)?));
-    for part in lock_for_ddl(target).parts() {
+    let aggregate = lock_for_ddl(target);
+    alter_parts(&[target], &format!("SET SCHEMA {}", quote_identifier(string!(statement.newschema)?)));
+    gather_parts(&aggregate);
+    Some(())
+}
+
+/// Moves the relations behind an aggregate's view to the companion of its schema. They are renamed if their names are taken.
+pub(super) fn gather_parts(aggregate: &Aggregate) {
+    let mut schema = lookup::relation_schema(aggregate.view);
+    // Older nodes would not create it.
+    if map::cluster_version() >= Version::V5 {
+        companion::create(schema);
+        schema = companion::of(schema).unwrap_or(schema);
+    }
+    let action = format!("SET SCHEMA {}", names::quoted(&names::schema(schema).unwrap_or_default()));
+    for part in aggregate.parts().into_iter().filter(|part| *part != aggregate.view) {
         let indexes = OpenRel::table(part, LockMode::AccessExclusive).rel().index_oids();
-        for member in indexes.into_iter().chain([part]).filter(|member| *member != target) {
+        for member in indexes.into_iter().chain([part]) {
             if let Some(name) = replacement_name(member, schema) {
                 alter_parts(&[member], &format!("RENAME TO {}", quote_identifier(name.to_string_lossy())));
             }
         }
         alter_parts(&[part], &action);
     }
-    Some(())
 }
 
 fn alter_parts(parts: &[Oid], action: &str) {

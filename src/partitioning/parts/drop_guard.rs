@@ -1,10 +1,12 @@
 //! Refuses a drop that cascades to a part while its table remains, which would silently lose some of the table's rows.
 //!
-//! The guard watches what PostgreSQL actually drops, so it covers every kind of dependency.
+//! The guard watches what PostgreSQL actually drops, so it covers every kind of dependency. It also refuses to drop a part by name
+//! if that is still in its table's schema, where a schema tool takes it for an obsolete table.
 
 use super::schema;
+use crate::clients;
 use crate::pg::catalog::relations::{self, sql_name};
-use crate::pg::catalog::{RelKind, lookup, object_access};
+use crate::pg::catalog::{RelKind, label, lookup, object_access};
 use crate::pg::error::OrochiError;
 use crate::pg::node::{NodeRef, Ref, nodes, parse_tree};
 use crate::pg::pg_sys::{self, ObjectAccessType, Oid};
@@ -35,6 +37,10 @@ pub fn around_drop(statement: Ref<pg_sys::DropStmt>, execute: impl FnOnce()) {
     let (names, mut named) = (nodes!(statement.objects), Vec::new());
     if statement.is_for_tables() {
         named.extend(names.lists().map(parse_tree::relation_name).filter_map(parse_tree::relation));
+        forbid_exposed(&named);
+        if !statement.cascades() {
+            return execute();
+        }
     } else if statement.is_for_schemas() {
         server::forbid_if_read_only(c"DROP SCHEMA");
         schema::evacuate(&owned(
@@ -42,6 +48,30 @@ pub fn around_drop(statement: Ref<pg_sys::DropStmt>, execute: impl FnOnce()) {
         ));
     }
     protect(&named, execute);
+}
+
+/// `pg_restore --clean` drops the parts before their table.
+fn forbid_exposed(named: &[Oid]) {
+    let is_generated = |part: Oid| {
+        label::get(part, 0, label::HYPERTABLE).is_some() || partition::is_by_hash(partition::parent(part))
+    };
+    for part in named.iter().copied().filter(|part| lookup::is_partition(*part)) {
+        if let Some(table) = super::table_of(part)
+            && schema::is_exposed(part, table)
+            && is_generated(part)
+            && !partition::ancestors(part).any(|ancestor| named.contains(&ancestor))
+            && !clients::is_restore()
+            && server::owns(part)
+        {
+            OrochiError::OperationFailed {
+                what: format!("cannot drop {} because table {} requires it", sql_name(part), sql_name(table)),
+                sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
+                detail: "It is a chunk or shard in its table's schema, where tools take it for an obsolete table.".into(),
+                hint: Some("Call orochi.set_part_schema(table, NULL) to move the chunks and shards out of that schema. To drop chunks, call orochi.drop_chunks()."),
+            }
+            .raise();
+        }
+    }
 }
 
 /// A user who cannot drop a schema must not get locks on its tables.

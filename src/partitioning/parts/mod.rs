@@ -6,11 +6,14 @@
 //!
 //! - [`statements`]: the utility hook's entry points. [`attachments`]: the registry.
 //! - [`subcommands`] classifies ALTER TABLE, [`alter`] applies it to existing parts, and [`inherit`] to new ones.
-//! - [`schema`], [`privileges`], [`identity`], [`parameters`], [`triggers`]: single properties. [`drop_guard`]: cascading drops.
+//! - [`schema`], [`privileges`], [`identity`], [`parameters`], [`triggers`]: single properties. [`drop_guard`]: unintended drops.
+//! - [`companion`], [`companion_ddl`]: the default schema of parts.
 //! - [`storage_guard`]: extensions that take such a table for a plain one.
 
 mod alter;
 mod attachments;
+pub mod companion;
+pub mod companion_ddl;
 mod drop_guard;
 pub mod identity;
 pub(super) mod inherit;

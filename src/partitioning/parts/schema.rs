@@ -1,7 +1,8 @@
-//! Keeps parts in their *home*: the schema that their table's label names, or else the table's own.
+//! Keeps parts in their *home*: the schema that their table's label names, or else the [`companion`] of the table's schema.
 //!
-//! A part is a *stray* if it is elsewhere: because a user moved it, or moved its table before version 0.4.0.
+//! A part is a *stray* if it is elsewhere: because a user moved it, or it was created before version 0.7.0.
 
+use super::companion;
 use crate::pg::catalog::{Catalog, RelKind};
 use crate::pg::catalog::{invalidation, label, lookup, names};
 use crate::pg::catalog::{object_access, relations};
@@ -41,16 +42,35 @@ pub fn chosen(table: Oid) -> Option<String> {
     std::iter::once(table).chain(partition::ancestors(table)).find_map(|level| label::get(level, 0, label::PART_SCHEMA))
 }
 
-/// Where the parts of a table belong. A chosen schema is locked, so that it is not dropped with a part that is being created.
-pub fn home(table: Oid) -> Option<Oid> {
-    while let Some(schema) = chosen(table).as_deref().and_then(find) {
+/// Where the parts of a table belong: in its own schema if there is no other.
+fn home(table: Oid) -> Option<Oid> {
+    let own = schema_of(table)?;
+    Some(chosen(table).as_deref().and_then(find).or_else(|| companion::of(own)).unwrap_or(own))
+}
+
+/// The same for parts that are about to be put there. The schema is locked, so that it is not dropped with them.
+pub fn prepare_home(table: Oid) -> Option<Oid> {
+    loop {
+        if chosen(table).is_none() {
+            companion::create(schema_of(table)?);
+        }
+        let schema = home(table)?;
+        if Some(schema) == schema_of(table) {
+            return Some(schema);
+        }
         Lock::object(pg_sys::NamespaceRelationId, schema).acquire(LockMode::AccessShare);
         invalidation::accept_messages();
         if names::schema(schema).is_some() {
             return Some(schema);
         }
     }
-    schema_of(table)
+}
+
+/// Whether a part is in its table's schema, although nobody has chosen that.
+pub(super) fn is_exposed(part: Oid, table: Oid) -> bool {
+    let own = schema_of(table);
+    let can_have_companion = own.and_then(names::schema).and_then(|name| companion::name_for(&name)).is_some();
+    schema_of(part) == own && can_have_companion && chosen(table).is_none()
 }
 
 /// Whether the current user may put parts into a schema. They are later created without this check.
@@ -59,7 +79,7 @@ pub fn may_choose(name: &str) -> bool {
     server::with_system_names(|| spi::one::<bool>(QUERY, &[name.into()])) == Some(true)
 }
 
-/// Records the schema of a table's parts on this node, and moves them there. `None` stands for the table's own.
+/// Records the schema of a table's parts on this node, and moves them there. `None` stands for the default.
 pub fn choose(table: Oid, name: Option<&str>) -> Result<(), OrochiError> {
     if ![RelKind::TABLE, RelKind::PARTITIONED_TABLE].contains(&RelKind::of(table)) || super::table_of(table).is_some() {
         let what = format!("{} is not a table that can have chunks or shards", relations::sql_name(table));
@@ -82,7 +102,7 @@ pub fn choose(table: Oid, name: Option<&str>) -> Result<(), OrochiError> {
     server::next_command();
     for member in std::iter::once(table).chain(partition::below(table)) {
         if super::has_parts(member) && super::table_of(member).is_none() {
-            gather(member, |_| true);
+            gather(member, None);
         }
     }
     Ok(())
@@ -118,44 +138,48 @@ pub fn follow(execute: impl FnOnce()) {
     let inspect = |relation| super::has_parts(relation).then_some(relation);
     object_access::collect(ObjectAccessType::OAT_POST_ALTER, inspect, execute)
         .into_iter()
-        .for_each(|table| gather(table, |_| true));
+        .for_each(|table| gather(table, None));
 }
 
-/// Moves a table's strays out of the schemas for which `is_source` holds.
-fn gather(table: Oid, is_source: impl Fn(Oid) -> bool) {
+/// Moves a table's strays home; or only its parts in the schemas that are about to be dropped.
+fn gather(table: Oid, dropped: Option<&[Oid]>) {
     // The lock excludes chunk creation and shard moves, and accepts a dropped table.
     lock_relation(table, LockMode::AccessExclusive);
     server::next_command();
-    let Some(home) = home(table) else { return };
+    let is_dropped = |schema: &Oid| dropped.is_some_and(|dropped| dropped.contains(schema));
+    let Some(home) = prepare_home(table).filter(|home| !is_dropped(home)).or_else(|| schema_of(table)) else { return };
     for part in super::of(table) {
-        if schema_of(part).is_some_and(|schema| schema != home && is_source(schema)) {
+        if schema_of(part).is_some_and(|schema| schema != home && (dropped.is_none() || is_dropped(&schema))) {
             let _scratch = ScratchContext::enter();
             set_schema::move_table(part, home);
         }
     }
 }
 
-/// The tables that have strays in these schemas, or in any, in lock order.
-fn tables_with_strays(schemas: Option<&[Oid]>) -> impl Iterator<Item = Oid> {
+/// The tables that have a part in these schemas, or in any, for which `is_wanted(part, table)` holds. They are in lock order.
+fn tables_with_parts(schemas: Option<&[Oid]>, is_wanted: impl Fn(Oid, Oid) -> bool) -> Vec<Oid> {
     const PARTITIONS: &str = "SELECT oid FROM pg_class WHERE relispartition AND relkind IN ('r', 'p', 'f') AND ($1 IS NULL OR relnamespace = ANY ($1))";
     server::begin_writing();
     let partitions =
         server::with_system_names(|| spi::column::<Oid>(PARTITIONS, &[schemas.map(<[Oid]>::to_vec).into()]));
-    let table_of_stray = |part| super::table_of(part).filter(|table| home(*table) != schema_of(part));
-    BTreeSet::from_iter(partitions.into_iter().filter_map(table_of_stray).map(Oid::to_u32)).into_iter().map(Oid::from)
+    let tables = partitions.into_iter().filter_map(|part| super::table_of(part).filter(|table| is_wanted(part, *table)));
+    BTreeSet::from_iter(tables.map(Oid::to_u32)).into_iter().map(Oid::from).collect()
 }
 
 /// Moves the parts of other schemas' tables out of schemas that are about to be dropped.
 pub fn evacuate(schemas: &[Oid]) {
     replace_labels(|name| find(name).is_some_and(|schema| schemas.contains(&schema)), None);
-    tables_with_strays(Some(schemas)).for_each(|table| gather(table, |schema| schemas.contains(&schema)));
+    let remains = |table| schema_of(table).is_some_and(|schema| !schemas.contains(&schema));
+    for table in tables_with_parts(Some(schemas), |_, table| remains(table)) {
+        gather(table, Some(schemas));
+    }
 }
 
 /// Moves all strays of this node. Only the update script to 0.4.0 declares this function, while it runs.
 #[pg_extern(sql = false)]
 fn gather_stray_parts() {
-    for table in tables_with_strays(None) {
+    for table in tables_with_parts(None, |part, table| home(table) != schema_of(part)) {
         server::require_owner_of(table);
-        gather(table, |_| true);
+        gather(table, None);
     }
 }

@@ -1,7 +1,7 @@
 //! The utility hook's entry points, in the order in which it calls them.
 
 use super::subcommands::{Rule, rule};
-use super::{alter, attachments, drop_guard, identity, inherit, privileges, schema};
+use super::{alter, attachments, companion_ddl, drop_guard, identity, inherit, privileges, schema};
 use crate::pg::commands::utility::{Origin, UtilityPlan};
 use crate::pg::node::parse_tree::string;
 use crate::pg::node::parse_tree::{Subcommand, Utility, relation};
@@ -45,7 +45,7 @@ pub fn may_concern(tag: NodeTag) -> bool {
     use NodeTag::*;
     matches!(tag, T_CreateStmt | T_CreateForeignTableStmt | T_CreateTableAsStmt | T_ViewStmt | T_IndexStmt)
         || matches!(tag, T_AlterTableStmt | T_RenameStmt | T_AlterObjectSchemaStmt | T_CommentStmt | T_GrantStmt)
-        || matches!(tag, T_RefreshMatViewStmt | T_TruncateStmt | T_DropStmt)
+        || matches!(tag, T_RefreshMatViewStmt | T_TruncateStmt | T_DropStmt | T_CreateSchemaStmt)
         || matches!(tag, T_DropRoleStmt | T_DropOwnedStmt | T_ReassignOwnedStmt)
         || matches!(tag, T_CreatePublicationStmt | T_AlterPublicationStmt | T_AlterOwnerStmt)
         || matches!(tag, T_CreateSubscriptionStmt | T_AlterSubscriptionStmt)
@@ -55,7 +55,8 @@ pub fn may_concern(tag: NodeTag) -> bool {
 #[pg_guard]
 pub extern "C-unwind" fn intercept(statement: UtilityPlan, is_top_level: bool) -> Option<UtilityPlan> {
     let original = statement.node();
-    let node = attachments::all().iter().try_fold(original, |node, kind| (kind.intercept)(node, is_top_level))?;
+    let node = companion_ddl::intercept(original)?;
+    let node = attachments::all().iter().try_fold(node, |node, kind| (kind.intercept)(node, is_top_level))?;
     Some(if node.is(original) { statement } else { statement.with_node(node) })
 }
 
@@ -65,6 +66,7 @@ pub extern "C-unwind" fn before(statement: UtilityPlan, is_subcommand: bool) -> 
     let (statement, mut work) = (statement.node(), FollowUp::default());
     follow(statement, &mut work);
     if !is_subcommand {
+        companion_ddl::follow(statement, &mut work);
         attachments::follow(statement, &mut work);
     }
     match work.0.is_empty() {
@@ -130,7 +132,7 @@ pub extern "C-unwind" fn alter_table(statement: UtilityPlan, origin: Origin, nex
 /// Whether a statement may separate parts from their table. Raises nothing.
 pub fn may_separate(statement: NodeRef) -> bool {
     match statement.as_drop() {
-        Some(drop) => drop.cascades() || drop.is_for_extensions(),
+        Some(drop) => drop.cascades() || drop.is_for_extensions() || drop.is_for_tables(),
         None => matches!(statement.tag(), NodeTag::T_AlterObjectSchemaStmt | NodeTag::T_DropOwnedStmt),
     }
 }

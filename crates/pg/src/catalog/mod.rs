@@ -27,6 +27,7 @@ pub mod privileges;
 pub mod relations;
 pub mod roles;
 pub mod rows;
+pub mod schemas;
 pub mod sequences;
 pub mod statistic;
 pub mod statistic_transfer;

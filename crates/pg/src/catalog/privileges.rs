@@ -115,6 +115,42 @@ pub fn copy(from: Oid, to: Oid) {
     }
 }
 
+// PRIVATE: [catalog] Sets the privileges of a new schema.
+// Check: `ExecGrant_common`.
+/// Gives a schema that this transaction has created, and that has no privileges yet, those of another one with the same owner.
+pub(super) fn copy_to_new_schema(from: Oid, to: Oid, owner: Oid) {
+    const COLUMNS: usize = pg_sys::Natts_pg_namespace as usize;
+    const COLUMN: u32 = pg_sys::Anum_pg_namespace_nspacl;
+    let cache = pg_sys::SysCacheIdentifier::NAMESPACEOID as c_int;
+    let _scratch = ScratchContext::enter();
+    // SAFETY: both rows are checked copies from pg_namespace, which live in the scratch context. The arrays cover all its columns.
+    unsafe {
+        let (source, target) = (entry(cache, from, 0), entry(cache, to, 0));
+        let wanted = if source.is_null() { std::ptr::null_mut() } else { acl(cache, source, COLUMN) };
+        if wanted.is_null() || target.is_null() {
+            return;
+        }
+        let mut values = [pg_sys::Datum::null(); COLUMNS];
+        let mut nulls = [false; COLUMNS];
+        let mut replaced = [false; COLUMNS];
+        values[COLUMN as usize - 1] = wanted.into();
+        replaced[COLUMN as usize - 1] = true;
+        let catalog = pg_sys::table_open(pg_sys::NamespaceRelationId, pg_sys::RowExclusiveLock as LOCKMODE);
+        let changed = pg_sys::heap_modify_tuple(
+            target,
+            (*catalog).rd_att,
+            values.as_mut_ptr(),
+            nulls.as_mut_ptr(),
+            replaced.as_mut_ptr(),
+        );
+        pg_sys::CatalogTupleUpdate(catalog, &mut (*changed).t_self, changed);
+        let (count, roles) = members(wanted);
+        pg_sys::updateAclDependencies(pg_sys::NamespaceRelationId, to, 0, owner, 0, std::ptr::null_mut(), count, roles);
+        pg_sys::table_close(catalog, pg_sys::RowExclusiveLock as LOCKMODE);
+        pg_sys::CommandCounterIncrement();
+    }
+}
+
 /// Records in pg_shdepend the owner and the grantees of a locked table and its columns, whether or not they are there.
 pub fn record_role_dependencies(table: Oid) {
     let (class, columns) = (pg_sys::RelationRelationId, pg_sys::SysCacheIdentifier::ATTNUM as c_int);

@@ -436,3 +436,8 @@ pub fn in_restricted_operation() -> bool {
     // SAFETY: reads a variable of this process.
     unsafe { pg_sys::InSecurityRestrictedOperation() }
 }
+
+pub fn is_background_worker() -> bool {
+    // SAFETY: reads a pointer that is set once, when the process starts.
+    !unsafe { pg_sys::MyBgworkerEntry }.is_null()
+}

@@ -83,3 +83,11 @@ pub fn message(text: &[u8]) -> CString {
         text.iter().filter(|byte| **byte != 0).map(|byte| if is_utf8 || byte.is_ascii() { *byte } else { b'?' });
     CString::new(bytes.collect::<Vec<_>>()).unwrap_or_default()
 }
+
+/// The longest beginning of a text in the database encoding that has whole characters and at most `limit` bytes.
+pub fn clip(text: &[u8], limit: usize) -> &[u8] {
+    let limit = limit.min(text.len()) as i32;
+    // SAFETY: the function reads at most the given length, which is within `text`.
+    let length = unsafe { pg_sys::pg_mbcliplen(text.as_ptr().cast(), limit, limit) };
+    &text[..length as usize]
+}

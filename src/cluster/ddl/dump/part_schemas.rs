@@ -1,10 +1,12 @@
 //! Makes `--schema` and `--exclude-schema` cover the parts that a table keeps in another schema, and no other table's.
 //!
-//! pg_dump selects a table by the OID of its schema, and resolves both options with the same query. So a schema of parts
+//! pg_dump selects a table by the OID of its schema, and resolves both options with the same query. A companion serves one schema,
+//! and simply matches with it. A schema that a user has chosen for parts can serve several, so it
 //! gets a *twin*, with the same name and another OID. The twin matches whenever a table's own schema does, and is shown
 //! as the schema of that table's parts. A schema of parts that a pattern matches itself is taken whole.
 
 use super::guards;
+use crate::partitioning::parts::companion;
 use crate::pg::catalog::label;
 use crate::pg::error::OrochiError;
 use crate::pg::pg_sys::Oid;
@@ -31,10 +33,10 @@ fn array(schemas: &[Oid]) -> String {
     format!("'{{{}}}'::oid[]", numbers.join(","))
 }
 
-/// The rows of [`CHOICES`] that need a twin; `None` without patterns.
+/// The rows of [`CHOICES`] that need a twin; `None` without patterns or choices.
 fn with_twins() -> Option<String> {
     let matched = matched();
-    if matched.is_empty() {
+    if matched.is_empty() || label::relations(label::PART_SCHEMA).is_empty() {
         return None;
     }
     let matched = array(&matched);
@@ -43,11 +45,13 @@ fn with_twins() -> Option<String> {
 
 /// The replacement for the query that resolves a pattern, if it needs one.
 pub fn pattern_query(original: &str) -> Option<String> {
-    if label::relations(label::PART_SCHEMA).is_empty() {
+    if !server::database::has_extension(crate::workers::EXTENSION) {
         return None;
     }
     // Under its own name, the column would make this query count as pg_dump's.
-    let found = spi::column::<Oid>(&format!("SELECT oid AS found FROM ({original}) q"), &[]);
+    let mut found = spi::column::<Oid>(&format!("SELECT oid AS found FROM ({original}) q"), &[]);
+    let companions = found.iter().copied().filter_map(companion::by_name);
+    found.extend(Vec::from_iter(companions.filter(|companion| !found.contains(companion))));
     let schemas = array(&found);
     PerTransaction::with(&MATCHED, |matched| matched.extend(found));
     Some(format!("SELECT unnest({schemas}) AS oid UNION SELECT twin FROM {CHOICES} c WHERE own = ANY ({schemas})"))

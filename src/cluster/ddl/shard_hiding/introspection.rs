@@ -1,7 +1,6 @@
-//! Hides shards, chunks and the parts of continuous aggregates from the catalog queries of tools that do not know about partitions.
+//! Hides the copies of a foreign key that reference single shards from the catalog queries of tools that do not know about partitions.
 //!
-//! A migration tool would take each of them for a table to drop, and each per-shard foreign key for a constraint to drop or recreate.
-//! [`clients`] recognizes their queries. [`dump`] handles pg_dump.
+//! A migration tool would take each for a constraint to drop or recreate. [`clients`] recognizes their queries. [`dump`] handles pg_dump.
 
 use crate::clients;
 use crate::cluster::ddl::dump;
@@ -20,17 +19,7 @@ use std::ffi::{CStr, CString, c_char};
 
 const DISTRIBUTED_TABLES: &str = formatcp!("SELECT objoid FROM {CLUSTER_TABLES} l WHERE layout = 'sharded'");
 
-const HYPERTABLES: &str = "SELECT objoid FROM pg_seclabel WHERE provider = 'orochi_hypertable'";
-
-/// The relations of the same owner that a view of `continuous_rows` names.
-const AGGREGATE_PARTS: &str = "SELECT part.oid FROM pg_proc p
-    JOIN pg_depend f ON (f.refclassid, f.refobjid) = ('pg_proc'::regclass, p.oid)
-    JOIN pg_rewrite r ON (f.classid, f.objid) = ('pg_rewrite'::regclass, r.oid) JOIN pg_class v ON v.oid = r.ev_class
-    JOIN pg_depend d ON (d.classid, d.objid, d.refclassid) = (f.classid, f.objid, 'pg_class'::regclass)
-    JOIN pg_class part ON part.oid = d.refobjid AND part.oid <> v.oid AND part.relowner = v.relowner
-    WHERE p.proname = 'continuous_rows' AND p.pronamespace = to_regnamespace('orochi_internal')";
-
-/// Whether a query reads one of the two catalogs or `pg_namespace`, has a subquery in FROM, or may belong to a dump. Raises nothing.
+/// Whether a query reads `pg_constraint`, `pg_class` or `pg_namespace`, has a subquery in FROM, or may belong to a dump. Raises nothing.
 ///
 /// # Safety
 /// `query` must be a rewritten query.
@@ -59,59 +48,46 @@ pub unsafe fn may_concern(query: *const Query) -> bool {
 pub unsafe extern "C-unwind" fn hide_shards(query: *mut Query, text: *const c_char) {
     // SAFETY: the planner hook's query is rewritten, and is the planner's own copy. Its text is null or terminated.
     unsafe {
-        let text = (!text.is_null()).then(|| CStr::from_ptr(text)).filter(|text| server::is_client_statement(text));
+        let is_from_client = !text.is_null() && server::is_client_statement(CStr::from_ptr(text));
         if !dump::catalog::rewrite(Ref::of(query)).or_raise() {
-            add_filters(Ref::of(query), text);
+            add_filters(Ref::of(query), is_from_client);
         }
     }
 }
 
-fn add_filters(query: Ref<Query>, client_text: Option<&CStr>) {
+fn add_filters(query: Ref<Query>, is_from_client: bool) {
     stack::check_depth();
-    let lists_tables = || client_text.is_some_and(|text| clients::lists_tables(&text.to_string_lossy()));
     for (index, entry) in (1..).zip(query.entries()) {
-        let (catalog, omitted, setting) = if let Some(subquery) = field!(entry.subquery) {
-            add_filters(subquery, client_text);
-            continue;
+        if let Some(subquery) = field!(entry.subquery) {
+            add_filters(subquery, is_from_client);
         } else if clients::lists_constraints(query, entry) {
-            ("pg_constraint", "per-shard foreign keys", "orochi.recognize_constraint_lists")
-        } else if Catalog::Relation.is(entry.relid) && lists_tables() {
-            ("pg_class", "shards, chunks and parts of continuous aggregates", "orochi.recognize_table_lists")
-        } else {
-            continue;
-        };
-        server::with_system_names(|| {
-            let condition = is_no_part(catalog)?;
-            let text = CString::new(format!("SELECT FROM {catalog} WHERE {condition}")).ok()?;
-            let filter = parse_tree::analyze(&text)?.where_clause()?;
-            filter.renumber(1, index);
-            set!(entry, securityQuals = nodes!(entry.securityQuals).append(filter));
-            set!(query, hasSubLinks = true);
-            let first_part = format!("SELECT oid FROM {catalog} WHERE NOT ({condition}) LIMIT 1");
-            client_text.and_then(|_| spi::one::<Oid>(&first_part, &[]))?;
-            let hint = format!("Set {setting} = off to see them.");
-            clients::report_omission(PgLogLevel::NOTICE, format!("this query of {catalog} omits {omitted}"), &hint);
-            Some(())
-        });
+            server::with_system_names(|| {
+                let condition = is_no_copy()?;
+                let text = CString::new(format!("SELECT FROM pg_constraint WHERE {condition}")).ok()?;
+                let filter = parse_tree::analyze(&text)?.where_clause()?;
+                filter.renumber(1, index);
+                set!(entry, securityQuals = nodes!(entry.securityQuals).append(filter));
+                set!(query, hasSubLinks = true);
+                is_from_client.then(|| report_omission(&condition))
+            });
+        }
     }
 }
 
-/// The condition that a row of a catalog concerns no part of a table or of an aggregate; `None` without such tables.
-fn is_no_part(catalog: &str) -> Option<String> {
-    let (relation, tables) = match catalog {
-        "pg_class" => {
-            ("CASE WHEN relispartition THEN oid END", format!("{DISTRIBUTED_TABLES} UNION ALL {HYPERTABLES}"))
-        }
-        _ => ("CASE WHEN conparentid <> 0 THEN confrelid END", DISTRIBUTED_TABLES.into()),
-    };
+fn report_omission(condition: &str) {
+    if spi::one::<Oid>(&format!("SELECT oid FROM pg_constraint WHERE NOT ({condition}) LIMIT 1"), &[]).is_some() {
+        let message = "this query of pg_constraint omits per-shard foreign keys".into();
+        clients::report_omission(PgLogLevel::NOTICE, message, "Set orochi.recognize_constraint_lists = off to see them.");
+    }
+}
+
+/// The condition that a constraint is no copy for a shard; `None` without sharded tables.
+fn is_no_copy() -> Option<String> {
+    const REFERENCED: &str = "CASE WHEN conparentid <> 0 THEN confrelid END";
     let can_query =
         Snap::active().is_some() && !state::in_parallel_mode() && relations::may_select(Catalog::SecurityLabel.oid());
-    can_query.then(|| spi::one::<Oid>(&tables, &[]))??;
-    let mut text =
-        format!("(nullif(pg_partition_root({relation})::oid, {relation}) = ANY (ARRAY({tables}))) IS NOT TRUE");
-    // Hardened servers revoke access to function sources.
-    if catalog == "pg_class" && relations::may_select(Catalog::Function.oid()) {
-        text += &format!(" AND oid <> ALL (ARRAY({AGGREGATE_PARTS}))");
-    }
-    Some(text)
+    can_query.then(|| spi::one::<Oid>(DISTRIBUTED_TABLES, &[]))??;
+    Some(format!(
+        "(nullif(pg_partition_root({REFERENCED})::oid, {REFERENCED}) = ANY (ARRAY({DISTRIBUTED_TABLES}))) IS NOT TRUE"
+    ))
 }
