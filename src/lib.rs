@@ -51,6 +51,7 @@ pub extern "C-unwind" fn _PG_init() {
         .get_or_init(|| || cluster::metadata::map::cluster_version() >= cluster::metadata::map::Version::V4);
     columnar::btree::CAN_PACK
         .get_or_init(|| || cluster::metadata::map::cluster_version() >= cluster::metadata::map::Version::V3);
+    pg::catalog::whole_table::CHECK.get_or_init(|| cluster::metadata::placement::whole_table::check);
     ann::placement::register();
     columnar::init();
     columnstore::init();

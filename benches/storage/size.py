@@ -28,7 +28,7 @@ def table_size(server, name):
     server.query(f"CALL orochi.columnar_compact('{name}')")
     server.query(f"VACUUM {name}")
     storage = server.scalar(f"SELECT reltoastrelid::regclass FROM pg_class WHERE oid = '{name}'::regclass")
-    live = server.scalar(f"SELECT pg_relation_size('{name}') + pg_relation_size('{storage}')")
+    live = server.scalar(f"SELECT current_setting('block_size')::int + pg_relation_size('{storage}')")
     return int(live)
 
 

@@ -77,6 +77,7 @@ fn vector_index_recall(
         }
     }
     checked_owner(index.0);
+    crate::pg::catalog::whole_table::require(index.0, "vector_index_recall");
     let leaves = "SELECT array_agg(oid ORDER BY oid) FROM pg_class WHERE relkind = 'i' AND oid IN (SELECT $1 UNION SELECT relid::oid FROM pg_partition_tree($1))";
     let sample = format!("SELECT orochi_internal.sample_recall($1, {k}, {samples})");
     let measure = |leaf: Oid| {

@@ -34,6 +34,7 @@ mod vacuum;
 pub mod write;
 
 pub use options::{Sharing, inherit as inherit_options, share as share_options};
+pub use storage::virtual_bytes;
 pub use store::slot::ops_requests;
 
 use crate::pg::server::shmem;

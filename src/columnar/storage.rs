@@ -15,7 +15,9 @@ use crate::pg::access::files;
 use crate::pg::access::table_stats::ColumnWidths;
 use crate::pg::commands::progress;
 use crate::pg::error::OrRaise;
+use crate::pg::catalog::{lookup, relations};
 use crate::pg::pg_sys::Oid;
+use crate::pg::storage::locks::lock_relation;
 use crate::pg::storage::prewarm;
 use crate::pg::transaction::ids::{Cid, current_full_xid};
 use crate::pg::transaction::snapshot::Snap;
@@ -34,6 +36,25 @@ pub fn relation_size(table: Rel, fork: pg_sys::ForkNumber::Type) -> u64 {
         return u64::from(foreign_writes::guarded_size(table, blocks)) * u64::from(pg_sys::BLCKSZ);
     }
     files::fork_bytes(table, fork)
+}
+
+/// The size of a columnar table's virtual blocks. `None` for another relation, or one that this session cannot read.
+pub fn virtual_bytes(relation: Oid) -> Option<i64> {
+    let class = relations::class(relation)?;
+    let is_readable = match class.relpersistence as u8 {
+        pg_sys::RELPERSISTENCE_TEMP => lookup::is_own_temporary_schema(class.relnamespace),
+        pg_sys::RELPERSISTENCE_UNLOGGED => !crate::pg::server::in_recovery(),
+        _ => true,
+    };
+    let has_files = [pg_sys::RELKIND_RELATION, pg_sys::RELKIND_MATVIEW].contains(&(class.relkind as u8));
+    if !is_readable || !has_files || class.relam == pg_sys::HEAP_TABLE_AM_OID {
+        return None;
+    }
+    lock_relation(relation, LockMode::AccessShare);
+    let table = OpenRel::locked(relation)?;
+    let blocks = super::am::is_columnar(table.rel()).then(|| metapage::next_block(table.rel()));
+    table.unlock(LockMode::AccessShare);
+    Some(i64::from(blocks?) * i64::from(pg_sys::BLCKSZ))
 }
 
 /// As on a heap, a small table without statistics is assumed to have this many pages, so that cached plans survive its growth.

@@ -6,6 +6,7 @@ use super::refresh::{self, Refresher};
 use super::segment::Segment;
 use super::{am, block_set, check};
 use crate::columnar::store::Store;
+use crate::pg::catalog::whole_table;
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::fmgr::frame::Frame;
 use crate::pg::pg_sys::{self, Datum, Oid};
@@ -44,8 +45,9 @@ fn indexes_of(relation: Oid) -> Vec<(Oid, Oid)> {
 }
 
 /// Calls `visit` with each heap and its locked index. The caller must own the relation.
-fn for_each_index(relation: RegClass, lock: LockMode, mut visit: impl FnMut(Rel, OpenRel)) {
+fn for_each_index(relation: RegClass, function: &str, lock: LockMode, mut visit: impl FnMut(Rel, OpenRel)) {
     server::require_owner_of(relation.0);
+    whole_table::require(relation.0, function);
     for (index, table) in indexes_of(relation.0) {
         let table = OpenRel::owned(table, LockMode::AccessShare);
         let index = OpenRel::index(index, lock);
@@ -80,7 +82,7 @@ fn columnstore_status(
     ),
 > {
     let mut rows = Vec::new();
-    for_each_index(relation, LockMode::AccessShare, |table, index| {
+    for_each_index(relation, "columnstore_status", LockMode::AccessShare, |table, index| {
         let index = index.rel();
         let coverage = Coverage::exact(table, index).or_raise();
         rows.push((
@@ -105,7 +107,7 @@ COMMENT ON FUNCTION orochi.columnstore_refresh(regclass) IS 'adds all vacuumed b
 fn columnstore_refresh(relation: RegClass) -> i64 {
     server::forbid_if_read_only(c"orochi.columnstore_refresh()");
     let mut segments = 0;
-    for_each_index(relation, LockMode::ShareUpdateExclusive, |table, index| {
+    for_each_index(relation, "columnstore_refresh", LockMode::ShareUpdateExclusive, |table, index| {
         if refresh::is_possible(table) {
             segments += refresh_all(table, index.rel()).or_raise();
         }
@@ -154,7 +156,7 @@ fn columnstore_check(
 ) -> TableIterator<'static, (name!(index_name, Oid), name!(block, i64), name!(problem, String))> {
     let snapshot = Snap::active().ok_or_else(|| OrochiError::Internal("no active snapshot".into())).or_raise();
     let mut rows = Vec::new();
-    for_each_index(relation, LockMode::AccessShare, |table, index| {
+    for_each_index(relation, "columnstore_check", LockMode::AccessShare, |table, index| {
         let oid = index.rel().oid();
         if refresh::is_possible(table) {
             let findings = check::compare(table, &Store::of_index(table, index), snapshot).or_raise();

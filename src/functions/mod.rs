@@ -9,7 +9,7 @@ pub mod gapfill;
 mod grid;
 mod histogram;
 mod histogram_state;
-mod remote_sizes;
+mod other_nodes;
 mod sizes;
 mod time_bucket;
 

@@ -5,7 +5,7 @@ use crate::cluster::ddl::shard_hiding::trigger_names;
 use crate::cluster::metadata::map;
 use crate::cluster::participant;
 use crate::cluster::planner::router::delegation;
-use crate::cluster::session::{redirect, running_trigger};
+use crate::cluster::session::{redirect, running_trigger, storage};
 use crate::cluster::sys::analysis;
 use crate::functions::gapfill;
 use crate::partitioning::parts::storage_guard;
@@ -56,6 +56,7 @@ pub unsafe extern "C-unwind" fn needs_fmgr(function: Oid) -> bool {
         || !map::is_absent() && (redirect::prevents_inlining(function) || trigger_names::watches(function) || delegation::watches(function))
         || gapfill::prevents_inlining(function)
         || prewarm::watches(function)
+        || storage::prevents_inlining(function)
         // SAFETY: the previous hook takes a plain OID, and this frame owns nothing.
         || PREVIOUS.get().and_then(|p| p.needs_fmgr).is_some_and(|next| unsafe { next(function) })
 }

@@ -10,6 +10,8 @@ mod paths;
 mod planner_state;
 mod planning;
 mod query_counters;
+mod references;
+mod row_security;
 mod session;
 mod utility;
 
@@ -38,6 +40,8 @@ struct Previous {
     get_relation_info: pg_sys::get_relation_info_hook_type,
     get_relation_stats: pg_sys::get_relation_stats_hook_type,
     get_attavgwidth: pg_sys::get_attavgwidth_hook_type,
+    permissive_policies: pg_sys::row_security_policy_hook_type,
+    restrictive_policies: pg_sys::row_security_policy_hook_type,
     /// Whether a library watches permission checks, as pgAudit and sepgsql do.
     checks_permissions: bool,
 }
@@ -75,6 +79,8 @@ pub fn init() {
             get_relation_info: install!(get_relation_info_hook, paths::get_relation_info),
             get_relation_stats: install!(get_relation_stats_hook, paths::get_relation_stats),
             get_attavgwidth: install!(get_attavgwidth_hook, paths::get_attavgwidth),
+            permissive_policies: install!(row_security_policy_hook_permissive, row_security::permissive),
+            restrictive_policies: install!(row_security_policy_hook_restrictive, row_security::restrictive),
             checks_permissions: { pg_sys::ExecutorCheckPerms_hook }.is_some(),
         });
         auditing::IS_BYPASSED.store(previous.checks_permissions, Relaxed);

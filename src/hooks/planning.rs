@@ -5,7 +5,7 @@
 //! 3. [`Call::distribute`] separates the work of other nodes from the local query.
 //! 4. [`Call::optimize`] plans the forms of the local query, and completes the best plan.
 
-use super::PREVIOUS;
+use super::{PREVIOUS, references};
 use crate::clients;
 use crate::cluster::ddl::shard_hiding::introspection;
 use crate::cluster::executor::write;
@@ -26,7 +26,7 @@ use crate::functions::gapfill;
 use crate::hypertable::scans::{self, Allowed};
 use crate::hypertable::{continuous, guard, now, stale_plans};
 use crate::monitor::counters::{self, Counter};
-use crate::pg::catalog::RelKind;
+use crate::pg::catalog::{self, RelKind};
 use crate::pg::ffi::unguarded;
 use crate::pg::memory::reserve;
 use crate::pg::node::{Command, EntryKind, Ref};
@@ -108,6 +108,17 @@ impl Call {
                 .all(|it| it.kind() == EntryKind::Relation && it.relation_kind() != RelKind::PARTITIONED_TABLE)
     }
 
+    /// A simple query of a user's table is not searched for references to adapt, nor are the nodes' own statements.
+    fn may_need_adapting(self, is_simple: bool) -> bool {
+        let query = self.query();
+        if is_simple {
+            return !query.entry(1).is_some_and(|entry| catalog::is_user_defined(entry.relid));
+        }
+        // SAFETY: the hook's text is null or terminated.
+        let is_step = !map::is_absent() && self.options == 0 && (self.text.is_null() || unsafe { *self.text } == 0);
+        !is_step && !statement::is_deparsed(query.stmt_location)
+    }
+
     /// Runs a guarded step, which may allocate.
     #[inline(always)]
     fn run_if<T>(self, is_needed: bool, step: impl FnOnce() -> T) -> Option<T> {
@@ -163,8 +174,9 @@ impl Call {
         let (query, is_cluster) = (self.query, !map::is_absent());
         // SAFETY: the query is read and copied before planning consumes it, and the notes are added to its finished plan.
         unsafe {
-            self.run_if(is_cluster, || redirect::apply(query, self.text, routing.is_local()));
             let is_simple = self.is_simple();
+            let is_for_role = self.run_if(self.may_need_adapting(is_simple), || references::adapt(self.query()));
+            self.run_if(is_cluster, || redirect::apply(query, self.text, routing.is_local()));
             let original =
                 self.run_if(!is_simple && stale_plans::may_concern(query), || stale_plans::copy_query(query));
             let binding = self.run_if(routing.is_local(), || router::bind(self.query(), routing));
@@ -173,6 +185,7 @@ impl Call {
             if let Some(depends_on_role) = binding {
                 router::finish(Ref::of(plan), depends_on_role);
             }
+            (*plan).dependsOnRole |= is_for_role == Some(true);
             if let Some(calls) = calls.filter(|calls| !calls.is_null()) {
                 snapshot::note_calls(plan, calls);
                 snapshot::depend_on_calls(plan, calls);

@@ -10,7 +10,7 @@ use super::{created, time_argument};
 use crate::audit::{self, Effect};
 use crate::cluster::ddl::{call_propagation, here};
 use crate::cluster::participant;
-use crate::pg::catalog::{RelKind, label, relations};
+use crate::pg::catalog::{RelKind, label, relations, whole_table};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::executor::tables_in_use;
 use crate::pg::fmgr::frame::{Frame, TypedArgument};
@@ -221,7 +221,21 @@ RETURNS SETOF regclass STABLE PARALLEL RESTRICTED LANGUAGE c AS 'MODULE_PATHNAME
 COMMENT ON FUNCTION orochi.show_chunks(regclass, "any", "any", "any", "any", regclass) IS 'lists the chunks of a hypertable in time order';
 "#)]
 fn show_chunks(call: Frame) -> SetOfIterator<'static, Oid> {
-    let arguments = Arguments::of(call);
+    list(Arguments::of(call).inspect(|arguments| whole_table::require(arguments.hypertable, "show_chunks")))
+}
+
+/// The same for the chunks of this node.
+#[pg_extern(sql = r#"
+CREATE FUNCTION orochi.show_local_chunks(relation regclass, older_than "any" DEFAULT NULL, newer_than "any" DEFAULT NULL,
+    created_before "any" DEFAULT NULL, created_after "any" DEFAULT NULL)
+RETURNS SETOF regclass STABLE PARALLEL RESTRICTED LANGUAGE c AS 'MODULE_PATHNAME', '@FUNCTION_NAME@';
+COMMENT ON FUNCTION orochi.show_local_chunks(regclass, "any", "any", "any", "any") IS 'lists the chunks of a hypertable that this node has, in time order';
+"#)]
+fn show_local_chunks(call: Frame) -> SetOfIterator<'static, Oid> {
+    list(call.relation(0).and_then(|_| Arguments::of(call)))
+}
+
+fn list(arguments: Option<Arguments>) -> SetOfIterator<'static, Oid> {
     SetOfIterator::new(
         arguments.map_or_else(Vec::new, |arguments| arguments.filter().or_raise().find(arguments.hypertable)),
     )

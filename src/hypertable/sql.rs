@@ -253,7 +253,7 @@ CREATE VIEW orochi.hypertables AS
             WHEN a.atttypid = 'date'::regtype THEN make_interval(days => l.value::int)::text
             ELSE l.value END AS chunk_time_interval,
         l.method AS chunk_access_method, l.now AS integer_now_func,
-        (SELECT count(*) FROM orochi_internal.chunks_of(c.oid)) AS chunks
+        (SELECT count(*) FROM orochi_internal.chunks_of(c.oid)) + (SELECT count(*) FROM orochi_internal.remote_chunks(c.oid)) AS chunks
     FROM pg_catalog.pg_class c
     JOIN pg_catalog.pg_partitioned_table p ON p.partrelid = c.oid
     JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid AND a.attnum = CASE p.partstrat WHEN 'r' THEN p.partattrs[0] ELSE (SELECT min(s.objsubid) FROM pg_catalog.pg_seclabel s
@@ -263,7 +263,7 @@ CREATE VIEW orochi.hypertables AS
         WHERE s.objoid = c.oid AND s.classoid = 'pg_catalog.pg_class'::regclass AND s.objsubid = 0 AND s.provider = 'orochi_hypertable') l ON true;
 COMMENT ON VIEW orochi.hypertables IS 'hypertables of the database';
 
-CREATE VIEW orochi.chunks AS
+CREATE VIEW orochi.local_chunks AS
     SELECT h.hypertable, c.oid::regclass AS chunk, trim(both '''' from b.range[1]) AS range_start, trim(both '''' from b.range[2]) AS range_end,
         m.amname AS access_method, timestamptz '2000-01-01 00:00+00' + substr(l.label, 12)::bigint * interval '1 microsecond' AS created_at
     FROM orochi.hypertables h
@@ -273,9 +273,17 @@ CREATE VIEW orochi.chunks AS
     LEFT JOIN pg_catalog.pg_seclabel l ON l.objoid = c.oid AND l.classoid = 'pg_catalog.pg_class'::regclass AND l.objsubid = 0
         AND l.provider = 'orochi_hypertable' AND l.label LIKE 'created_at=%'
     CROSS JOIN LATERAL (SELECT regexp_match(pg_get_expr(c.relpartbound, c.oid), E'FROM \\((.*)\\) TO \\((.*)\\)') AS range) b;
+COMMENT ON VIEW orochi.local_chunks IS 'the chunks of hypertables that this node has';
+
+CREATE VIEW orochi.chunks AS
+    TABLE orochi.local_chunks
+    UNION ALL
+    SELECT h.hypertable, orochi_internal.remote_chunk(r ->> 'chunk'), r ->> 'range_start', r ->> 'range_end', (r ->> 'access_method')::name,
+        (r ->> 'created_at')::timestamptz
+    FROM orochi.hypertables h CROSS JOIN LATERAL orochi_internal.remote_chunks(h.hypertable) r;
 COMMENT ON VIEW orochi.chunks IS 'chunks of hypertables with their time ranges (start inclusive, end exclusive)';
-GRANT SELECT ON orochi.hypertables, orochi.chunks TO PUBLIC;
+GRANT SELECT ON orochi.hypertables, orochi.local_chunks, orochi.chunks TO PUBLIC;
 "#,
     name = "hypertables",
-    requires = [create_hypertable, set_chunk_access_method, set_integer_now_func]
+    requires = [create_hypertable, set_chunk_access_method, set_integer_now_func, remote_chunks, remote_chunk]
 );

@@ -2,7 +2,7 @@
 
 use crate::monitor::health::{HealthRow, Status, query, report};
 use crate::pg::OidExt;
-use crate::pg::catalog::{BuiltinType, Function};
+use crate::pg::catalog::{lookup, BuiltinType, Function};
 
 /// `orochi.job_runs` shows the message only to the job's owner.
 const FAILED: &str = "SELECT format('job %s (%s)', job_id, proc),
@@ -30,7 +30,7 @@ const OVERDUE: &str = "WITH policy AS MATERIALIZED (
         SELECT to_regclass(config ->> 'hypertable') AS hypertable, (config ->> 'compress_after')::interval + 2 * schedule_interval AS age FROM orochi.jobs
         WHERE proc = 'orochi.policy_compression' AND jsonb_typeof(config -> 'compress_after') = 'string')
     SELECT count(*), h.relname::text FROM policy p JOIN pg_catalog.pg_class h ON h.oid = p.hypertable
-    CROSS JOIN LATERAL orochi.show_chunks(p.hypertable, older_than => p.age) s
+    CROSS JOIN LATERAL orochi.show_local_chunks(p.hypertable, older_than => p.age) s
     JOIN pg_catalog.pg_class c ON c.oid = s JOIN pg_catalog.pg_am a ON a.oid = c.relam
     WHERE a.amname = 'heap' GROUP BY h.oid, h.relname ORDER BY h.relname";
 
@@ -58,6 +58,9 @@ pub fn check(rows: &mut Vec<HealthRow>) {
         let detail = format!("{count} overdue jobs are waiting for a job slot. This job has been running the longest.");
         let hint = "Raise orochi.max_running_jobs, or limit the job with orochi.alter_job(max_runtime => ...).";
         rows.push(HealthRow::new("job", Status::Warn, detail).object(longest).hint(hint));
+    }
+    if lookup::functions_named(c"show_local_chunks").is_empty() {
+        return;
     }
     for (count, hypertable) in query::<i64>(OVERDUE) {
         let detail = format!("{count} chunks are overdue for compression.");

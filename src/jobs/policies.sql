@@ -117,7 +117,7 @@ BEGIN
     known := orochi_internal.policy_job(policy, hypertable);
     -- Says what is wrong with the table before a job finds out.
     IF option LIKE '%created_before' THEN
-        PERFORM orochi.show_chunks(hypertable);
+        PERFORM orochi.show_local_chunks(hypertable);
     ELSE
         PERFORM orochi_internal.old_chunks(hypertable, age);
     END IF;
@@ -175,9 +175,9 @@ DECLARE
 BEGIN
     IF jsonb_typeof(age) = 'number' THEN
         ago := orochi_internal.integer_ago(hypertable, age);
-        RETURN QUERY SELECT c FROM orochi.show_chunks(hypertable, older_than => ago) c WHERE ago IS NOT NULL;
+        RETURN QUERY SELECT c FROM orochi.show_local_chunks(hypertable, older_than => ago) c WHERE ago IS NOT NULL;
     ELSE
-        RETURN QUERY SELECT orochi.show_chunks(hypertable, older_than => (age #>> '{}')::interval);
+        RETURN QUERY SELECT orochi.show_local_chunks(hypertable, older_than => (age #>> '{}')::interval);
     END IF;
 END $$;
 
@@ -266,7 +266,7 @@ BEGIN
     IF hypertable IS NULL THEN
         RAISE NOTICE 'hypertable % does not exist, skipping', config ->> 'hypertable';
     ELSIF option = 'compress_created_before' THEN
-        RETURN QUERY SELECT orochi.show_chunks(hypertable, created_before => (config ->> option)::interval);
+        RETURN QUERY SELECT orochi.show_local_chunks(hypertable, created_before => (config ->> option)::interval);
     ELSE
         RETURN QUERY SELECT orochi_internal.old_chunks(hypertable, config -> option);
     END IF;

@@ -25,7 +25,7 @@ const OBSERVE: &str = "
 #[pg_extern(volatile, parallel_unsafe)]
 fn chunk_last_access(chunk: RegClass) -> Option<TimestampWithTimeZone> {
     server::forbid_if_read_only(c"orochi.chunk_last_access()");
-    let arguments = [chunk.0.into(), tables_of(chunk.0).into()];
+    let arguments = [chunk.0.into(), tables_of(chunk.0, "chunk_last_access").into()];
     // SAFETY: reads a setting of this process.
     let is_tracked = unsafe { pg_sys::pgstat_track_counts };
     // Without statistics, a busy chunk would look idle.

@@ -61,8 +61,9 @@ impl Tier {
 }
 
 /// The leaf tables of a user's table, excluding foreign tables. Keeps no locks.
-fn tables_of(table: Oid) -> Vec<Oid> {
+fn tables_of(table: Oid, function: &str) -> Vec<Oid> {
     server::require_owner_of(table);
+    catalog::whole_table::require(table, function);
     let open = OpenRel::owned(table, LockMode::AccessShare);
     let mut tables = if open.rel().is_partitioned() { partition::leaves(table) } else { vec![table] };
     open.unlock(LockMode::AccessShare);
@@ -80,5 +81,5 @@ fn as_catalog_owner<R>(body: impl FnOnce() -> R) -> R {
     server::as_user(catalog::roles::BOOTSTRAP_SUPERUSER, body)
 }
 
-pgrx::extension_sql_file!("schema.sql", name = "tiers", requires = ["jobs"]);
+pgrx::extension_sql_file!("schema.sql", name = "tiers", requires = ["jobs", remote_tier_transitions]);
 pgrx::extension_sql_file!("policy.sql", name = "tiering_policies", requires = ["tiers", "policies", "move_chunk"]);

@@ -42,13 +42,13 @@ BEGIN
     END IF;
     -- Young chunks are observed too, so that their idle time is known when they come of age.
     IF min_idle > interval '0' THEN
-        active := ARRAY(SELECT c.chunk FROM orochi.show_chunks(hypertable) c (chunk) WHERE (orochi.chunk_last_access(c.chunk) <= now() - min_idle) IS NOT TRUE);
+        active := ARRAY(SELECT c.chunk FROM orochi.show_local_chunks(hypertable) c (chunk) WHERE (orochi.chunk_last_access(c.chunk) <= now() - min_idle) IS NOT TRUE);
     END IF;
     RETURN QUERY
         WITH wanted AS (
             SELECT c.chunk, max(p.place) AS place
             FROM generate_subscripts(days, 1) p (place),
-                LATERAL orochi.show_chunks(hypertable, older_than => greatest(hot, make_interval(days => days[p.place]))) c (chunk)
+                LATERAL orochi.show_local_chunks(hypertable, older_than => greatest(hot, make_interval(days => days[p.place]))) c (chunk)
             WHERE days[p.place] >= 0 AND c.chunk <> ALL (active) GROUP BY c.chunk)
         SELECT w.chunk, tiers[w.place + 1] FROM wanted w
         WHERE orochi_internal.needs_move(w.chunk, tiers[w.place + 1])
@@ -112,7 +112,7 @@ BEGIN
             HINT = 'Specify each threshold as a chunk age between 0 and 1000000. Use -1 to disable the cold or frozen tier.';
     END IF;
     -- Says what is wrong with the table before a job finds out.
-    PERFORM orochi.show_chunks(hypertable, older_than => interval '0');
+    PERFORM orochi.show_local_chunks(hypertable, older_than => interval '0');
     PERFORM orochi_internal.run_on_others(hypertable, format('SELECT orochi.set_tiering_policy(%L, %L, %L, %L, %L, %L, %L, %L)', hypertable, hot_threshold_hours,
         warm_threshold_days, cold_threshold_days, frozen_threshold_days, schedule_interval, to_jsonb(initial_start) #>> '{}', timezone));
     known := orochi_internal.policy_job('tiering', hypertable);

@@ -44,7 +44,10 @@ CREATE INDEX ON orochi_internal.tier_transition (chunk, moved_at);
 CREATE VIEW orochi.tier_transitions AS
     SELECT t.transition_id, t.chunk_name AS chunk, t.from_tier, t.to_tier, t.moved_at, t.moved_by, t.stripes, t.bytes
     FROM orochi_internal.tier_transition t LEFT JOIN pg_catalog.pg_class c ON c.oid = t.chunk
-    WHERE pg_catalog.pg_has_role('pg_monitor', 'USAGE') OR pg_catalog.pg_has_role(c.relowner, 'USAGE');
+    WHERE pg_catalog.pg_has_role('pg_monitor', 'USAGE') OR pg_catalog.pg_has_role(c.relowner, 'USAGE')
+    UNION ALL
+    SELECT t.* FROM orochi_internal.remote_tier_transitions() r,
+        json_to_record(r) t (transition_id bigint, chunk text, from_tier text, to_tier text, moved_at timestamptz, moved_by name, stripes int, bytes bigint);
 COMMENT ON VIEW orochi.tier_transitions IS 'history of tier moves for the chunks that the current user owns';
 GRANT SELECT ON orochi.tier_transitions TO PUBLIC;
 

@@ -72,7 +72,7 @@ fn tier_status(
             as_catalog_owner(|| spi::one(moved, &[table.into()])),
         )
     };
-    TableIterator::new(tables_of(table_name.0).into_iter().map(row).collect::<Vec<_>>())
+    TableIterator::new(tables_of(table_name.0, "tier_status").into_iter().map(row).collect::<Vec<_>>())
 }
 
 extension_sql!(

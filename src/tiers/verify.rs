@@ -8,6 +8,7 @@ use crate::columnar::stripe::{self, StripeDescriptor, cold};
 use crate::objects::blob::{self, Block, PART};
 use crate::objects::client::Objects;
 use crate::objects::{fault::Fault, fault::FaultExt, settings};
+use crate::pg::catalog::{label, whole_table};
 use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::pg_sys::Oid;
 use crate::pg::storage::locks;
@@ -35,7 +36,7 @@ fn verify_objects(
 ) -> TableIterator<'static, (name!(chunk, RegClass), name!(key, String), name!(bytes, i64), name!(status, &'static str))>
 {
     let (mut rows, prefix) = (Vec::new(), settings::prefix());
-    for table in table_name.map_or_else(owned_tables, |table| tables_of(table.0)) {
+    for table in table_name.map_or_else(owned_tables, |table| tables_of(table.0, "verify_objects")) {
         for Checked { key, bytes, status } in verify_table(table, checksums.unwrap_or(true)).or_raise() {
             rows.push((RegClass(table), format!("{prefix}{key}"), bytes as i64, status));
         }
@@ -44,6 +45,10 @@ fn verify_objects(
 }
 
 fn owned_tables() -> Vec<Oid> {
+    // Only chunks can be cold.
+    for hypertable in label::relations(label::HYPERTABLE).into_iter().filter(|table| server::owns(*table)) {
+        whole_table::require(hypertable, "verify_objects");
+    }
     let query = "SELECT array_agg(c.oid ORDER BY c.oid) FROM pg_class c JOIN pg_am a ON a.oid = c.relam
         WHERE a.amname = 'columnar' AND c.relkind IN ('r', 'm') AND pg_has_role(c.relowner, 'USAGE')
             AND (c.relpersistence = 'p' OR c.relpersistence = 'u' AND NOT pg_is_in_recovery())";

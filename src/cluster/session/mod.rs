@@ -16,7 +16,7 @@ pub(super) mod object_ids;
 pub mod redirect;
 pub mod running_trigger;
 pub mod statements;
-mod storage;
+pub mod storage;
 
 use super::metadata::map::{self, ClusterMap, NodeId, Version};
 use super::metadata::settings::Scope;

@@ -1,4 +1,6 @@
 //! Runs `pg_relation_size`, `brin_summarize_range` and similar functions on the node that has the rows of an unsharded table.
+//!
+//! `pg_relation_size` of a columnar table counts the virtual blocks that `ctid` refers to. Tools copy a table in ranges up to that size.
 
 use super::redirect::builtins::{Builtin, Family};
 use crate::cluster::metadata::map::NodeId;
@@ -10,6 +12,7 @@ use crate::pg::catalog::{self, Catalog, Function, RelKind, lookup, relations, un
 use crate::pg::error::OrRaise;
 use crate::pg::fmgr::call;
 use crate::pg::fmgr::frame::Frame;
+use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, Oid};
 use crate::pg::server;
 use crate::pg::types::text_io;
@@ -51,6 +54,33 @@ fn locate(relation: Oid) -> Option<Remote> {
     }
 }
 
+const RELATION_SIZE: [u32; 2] = [pg_sys::F_PG_RELATION_SIZE_REGCLASS, pg_sys::F_PG_RELATION_SIZE_REGCLASS_TEXT];
+
+/// For a server without a cluster, which redirects no other function.
+pub fn redirect_relation_size(call: Ref<pg_sys::FuncExpr>) {
+    if RELATION_SIZE.contains(&call.funcid.to_u32())
+        && let Some(builtin) = Builtin::find(call.funcid)
+        && let Some(function) = builtin.replacement()
+    {
+        super::redirect::replace_call(call, builtin, function, false);
+    }
+}
+
+/// The short form of `pg_relation_size` is an SQL function. Unless it is inlined, the planner sees its body, wherever it is called. Raises nothing.
+pub fn prevents_inlining(function: Oid) -> bool {
+    function.to_u32() == pg_sys::F_PG_RELATION_SIZE_REGCLASS
+}
+
+/// `None` unless the call asks for the main fork of a columnar table.
+fn virtual_size(builtin: &Builtin, frame: Frame) -> Option<pg_sys::Datum> {
+    // SAFETY: the second argument of these functions is text.
+    let fork = || frame.value(1).and_then(|fork| unsafe { String::from_datum(fork, false) });
+    if !RELATION_SIZE.contains(&builtin.oid) || builtin.arguments.len() > 1 && fork()? != "main" {
+        return None;
+    }
+    crate::columnar::virtual_bytes(frame.relation(0)?)?.into_datum()
+}
+
 #[pg_extern(sql = false)]
 fn redirected_storage(frame: Frame) -> pgrx::Internal {
     call_on_owner(frame).into()
@@ -63,6 +93,9 @@ fn call_on_owner(frame: Frame) -> Option<pg_sys::Datum> {
     // `run_on_nodes` asks about one node's files.
     let is_for_node = participant::is_active() && !relay::is_upstream();
     let Some(Remote { node, name, expression }) = frame.relation(0).filter(|_| !is_for_node).and_then(locate) else {
+        if let Some(size) = virtual_size(builtin, frame) {
+            return Some(size);
+        }
         // SAFETY: the replacement has the arguments of the original. The short form is an SQL function for the main fork.
         return unsafe {
             match builtin.oid {

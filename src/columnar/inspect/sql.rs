@@ -38,6 +38,7 @@ fn columnar_stripes(
         name!(ratio, Option<f64>),
     ),
 > {
+    catalog::whole_table::require(table_name.0, "columnar_stripes");
     let mut rows = Vec::new();
     for_each_stripe(table_name.0, |store, described| {
         let meta = described.meta;
@@ -79,6 +80,7 @@ fn columnar_stats(
         name!(compressions, String),
     ),
 > {
+    catalog::whole_table::require(table_name.0, "columnar_stats");
     let mut rows = Vec::new();
     for_each_stripe(table_name.0, |store, described| {
         let open = stripe::open_described(store, described).or_raise();
@@ -134,6 +136,7 @@ fn columnar_check(
         name!(problem, String),
     ),
 > {
+    catalog::whole_table::require(table_name.0, "columnar_check");
     let (table, mismatch) = open_damaged(table_name.0);
     let findings = check::check(table.rel(), mismatch);
     let row = |finding: Finding| {
@@ -158,7 +161,17 @@ fn columnar_salvage(frame: Frame) -> pgrx::datum::Internal {
         }
         .raise();
     }
+    catalog::whole_table::require(table_name, "columnar_salvage");
     let (table, mismatch) = open_damaged(table_name);
+    if crate::pg::node::dml::has_row_security(table_name) {
+        OrochiError::OperationFailed {
+            what: format!("permission denied to salvage table \"{}\"", table.rel().name()),
+            sqlstate: PgSqlErrorCode::ERRCODE_INSUFFICIENT_PRIVILEGE,
+            detail: "Salvaging cannot apply row-level security policies.".into(),
+            hint: Some("Use a role with BYPASSRLS, or ALTER TABLE ... NO FORCE ROW LEVEL SECURITY."),
+        }
+        .raise();
+    }
     let result = frame.materialized_result();
     if let Some(mismatch) = mismatch {
         pgrx::warning!("{}; returning all rows", mismatch.problem());

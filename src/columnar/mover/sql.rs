@@ -35,6 +35,7 @@ fn open(table_name: RegClass, what: &'static std::ffi::CStr) -> OpenRel {
     }
     crate::pg::server::forbid_if_read_only(what);
     let table = OpenRel::owned(table_name.0, LockMode::ShareUpdateExclusive);
+    crate::pg::catalog::whole_table::require(table_name.0, "columnar_compact");
     if !am::is_columnar(table.rel()) {
         OrochiError::WrongObject { what: format!("\"{}\" is not a columnar table", table.rel().name()) }.raise();
     }

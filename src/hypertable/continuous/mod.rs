@@ -5,8 +5,8 @@
 //! standbys, failover and shard moves need no code here.
 //!
 //! - [`aggregate`]: finds the parts. [`shape`], [`validate`], [`stability`]: the defining query. [`buckets`], [`ranges`]: arithmetic on ticks.
-//! - [`triggers`], [`capture`], [`table_ddl`], [`replicated_truncate`]: invalidation by rows and by statements. [`state`]: what is materialized.
-//! - [`scan`], [`pushdown`], [`chunk_locks`]: reads. [`refresh`], [`group_indexes`]: materializing. Both use [`compute`].
+//! - [`triggers`], [`capture`], [`table_ddl`], [`replicated_truncate`], [`functions`]: invalidation by rows and by statements. [`state`]: what is materialized.
+//! - [`scan`], [`pushdown`], [`chunk_locks`], [`row_security`]: reads. [`refresh`], [`group_indexes`]: materializing. Both use [`compute`].
 //! - [`retention`], [`import`], [`restore`]: where history comes from. [`sealed`]: protects it.
 //! - [`view_ddl`], [`create`], [`options`], [`invoker`], [`distribute`], [`privileges`]: DDL. [`sql`]: functions, and the health check.
 
@@ -17,6 +17,7 @@ pub mod chunk_locks;
 mod compute;
 mod create;
 mod distribute;
+mod functions;
 mod group_indexes;
 mod import;
 mod invoker;
@@ -29,6 +30,7 @@ mod refresh;
 mod replicated_truncate;
 pub mod restore;
 pub(super) mod retention;
+pub mod row_security;
 mod scan;
 mod sealed;
 mod shape;
@@ -59,6 +61,7 @@ pub(super) fn register() {
         around_conversion: distribute::around_conversion,
         ..Attachment::DEFAULT
     });
+    parts::register(Attachment { follow: functions::follow, ..Attachment::DEFAULT });
     replicated_truncate::register();
     crate::pg::logical::publication::set_work_tables(create::is_part);
 }

@@ -50,6 +50,7 @@ enum Effect {
     Changed(Oid),
     Attached(Oid),
     RowTypeChanged(Oid),
+    RowSecurityChanged(Oid),
     /// A table has lost the chunk with these times.
     Removed(Oid, Span),
     EnableTriggers(Oid),
@@ -161,6 +162,7 @@ fn alteration(table: Oid, command: Ref<pg_sys::AlterTableCmd>) -> Option<Effect>
             return tracked_table(table).map(|_| Effect::EnableTriggers(table));
         }
         _ if is_here() => {}
+        AT_EnableRowSecurity | AT_DisableRowSecurity => return tracked_table(table).map(Effect::RowSecurityChanged),
         AT_AttachPartition if !validate::is_trackable(&relations::class(chunk()?)?) => forbid_child(Some(table)),
         AT_AttachPartition => return chunk().map(Effect::Attached),
         AT_DetachPartition if partition?.concurrent => {
@@ -269,6 +271,7 @@ fn apply(effect: &Effect) {
                 state::invalidate_descendants(aggregate, Span::ALL);
             }
         }
+        Effect::RowSecurityChanged(table) => super::row_security::follow(*table),
         Effect::Removed(table, times) => retention::invalidate_chunks(*table, &(*times).into()),
         Effect::Revoked(aggregate, role) if !privileges::can_read_token(*role, aggregate) => {
             state::replace_token(aggregate)

@@ -1,8 +1,7 @@
 //! Privileges on the partitions of hypertables and distributed tables.
 //!
 //! A partition has its parent's owner, privileges and row security setting, so a role that can read the whole table can
-//! dump it. A partition never exposes more than its parent: policies are not copied, and row security without a policy
-//! denies all rows.
+//! dump it. A partition never exposes more than its parent, whose policies the row security hooks apply to it.
 
 use crate::pg::catalog::privileges;
 use crate::pg::node::parse_tree::relation;

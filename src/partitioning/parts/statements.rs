@@ -48,6 +48,7 @@ pub fn may_concern(tag: NodeTag) -> bool {
         || matches!(tag, T_RefreshMatViewStmt | T_TruncateStmt | T_DropStmt | T_CreateSchemaStmt)
         || matches!(tag, T_DropRoleStmt | T_DropOwnedStmt | T_ReassignOwnedStmt)
         || matches!(tag, T_CreatePublicationStmt | T_AlterPublicationStmt | T_AlterOwnerStmt)
+        || matches!(tag, T_CreateFunctionStmt | T_AlterFunctionStmt | T_DefineStmt | T_AlterEnumStmt)
         || matches!(tag, T_CreateSubscriptionStmt | T_AlterSubscriptionStmt)
 }
 

@@ -34,6 +34,7 @@ pub mod statistic_transfer;
 pub mod timescale_alias;
 pub mod types;
 pub mod unsharded;
+pub mod whole_table;
 
 pub use builtin::{BuiltinType, Catalog, is_user_defined};
 pub use kinds::{RelKind, TypeKind, Volatility};

@@ -69,7 +69,12 @@ pub fn column_default(table: Rel, column: i16) -> Option<NodeRef> {
 
 /// Whether a table's row security applies to the current user.
 pub fn has_row_security(table: Oid) -> bool {
+    has_row_security_for(table, Oid::INVALID)
+}
+
+/// The same for any role.
+pub fn has_row_security_for(table: Oid, role: Oid) -> bool {
     const RLS_ENABLED: i32 = 2;
     // SAFETY: a system cache lookup, which accepts any OID.
-    unsafe { pg_sys::check_enable_rls(table, Oid::INVALID, true) == RLS_ENABLED }
+    unsafe { pg_sys::check_enable_rls(table, role, true) == RLS_ENABLED }
 }

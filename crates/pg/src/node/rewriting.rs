@@ -64,3 +64,15 @@ impl Ref<Aggref> {
         unsafe { pg_sys::mark_partial_aggref(self.raw(), pg_sys::AggSplit::AGGSPLIT_INITIAL_SERIAL) };
     }
 }
+
+impl<T: super::Tagged + Copy> Ref<T> {
+    /// Overwrites the node with a shallow copy of one of another kind, which must not be larger.
+    ///
+    /// # Safety
+    /// No typed handle of the node may be dereferenced afterwards.
+    pub unsafe fn become_node<U: super::Tagged + Copy>(self, other: Ref<U>) {
+        const { assert!(size_of::<U>() <= size_of::<T>()) };
+        // SAFETY: the node is large enough, as asserted, and all nodes have the same alignment.
+        unsafe { *self.raw().cast::<U>() = *other };
+    }
+}

@@ -4,6 +4,7 @@ pub mod ddl;
 pub mod frozen_partitions;
 pub mod key_hasher;
 pub mod owner_guard;
+pub mod policies;
 
 use super::catalog::label;
 use super::ffi::externs::guarded;

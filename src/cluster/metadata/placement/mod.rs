@@ -4,11 +4,12 @@
 //! without a map, and that its snapshot sees the transactions that filled them.
 //!
 //! - [`cache`]: what the catalog says about each table. [`cutover`]: statements that meet the end of a shard move.
-//! - [`subscriptions`]: writes that bypass the planner.
+//! - [`subscriptions`]: writes that bypass the planner. [`whole_table`]: functions that use a table's files.
 
 mod cache;
 pub mod cutover;
 pub(in crate::cluster) mod subscriptions;
+pub mod whole_table;
 
 pub use cache::{get as of, shard_of, table_of_shard};
 
