@@ -404,6 +404,7 @@ unsafe extern "C-unwind" fn tuple_delete(
     let (table, item, crosscheck, failure) =
         unsafe { (rel(relation), Tid::from(*item), Snap::nullable(crosscheck), &mut *failure) };
     let Some(row) = tid::from_tid(item) else { return TM_Result::TM_Invisible };
+    let changing_partition = changing_partition || dml::MovingRows::include(Cid(cid));
     let (result, details) = dml::delete(table, row, Change { cid: Cid(cid), crosscheck, wait }, changing_partition);
     *failure = details;
     result

@@ -15,6 +15,7 @@ use crate::pg::transaction::ids::{Cid, Xid};
 use crate::pg::transaction::snapshot::Snap;
 use crate::pg::{Rel, check_for_interrupts};
 use pgrx::prelude::*;
+use std::cell::Cell;
 use std::rc::Rc;
 
 /// After an operation found `handle` deleted: true if the mover deleted it, so that the row still exists elsewhere.
@@ -140,6 +141,30 @@ impl Change {
 /// The storage relation, which the statement's index scan usually has open.
 fn open(table: Rel) -> Rc<Store> {
     last_found::store(table).unwrap_or_else(|| Rc::new(Store::open_for_write(table)))
+}
+
+thread_local! {
+    static MOVING_COMMAND: Cell<Option<Cid>> = const { Cell::new(None) };
+}
+
+/// While it lives, the rows that a command deletes count as moved to another partition.
+pub struct MovingRows(());
+
+impl MovingRows {
+    pub fn begin(command: Cid) -> Self {
+        MOVING_COMMAND.set(Some(command));
+        Self(())
+    }
+
+    pub(super) fn include(command: Cid) -> bool {
+        MOVING_COMMAND.get() == Some(command)
+    }
+}
+
+impl Drop for MovingRows {
+    fn drop(&mut self) {
+        MOVING_COMMAND.set(None);
+    }
 }
 
 /// Deletes a row.

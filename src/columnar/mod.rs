@@ -33,6 +33,7 @@ pub mod unique_keys;
 mod vacuum;
 pub mod write;
 
+pub use dml::MovingRows;
 pub use options::{Sharing, inherit as inherit_options, share as share_options};
 pub use storage::virtual_bytes;
 pub use store::slot::ops_requests;

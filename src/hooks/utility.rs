@@ -9,7 +9,7 @@ use crate::cluster::ddl::utility::{
 use crate::cluster::ddl::{dump, is_here, partitions, table_locks, write_pause};
 use crate::cluster::executor::write;
 use crate::cluster::sequences::ddl::parking;
-use crate::cluster::transaction::snapshot::release;
+use crate::cluster::transaction::snapshot::{expressions, release};
 use crate::cluster::{self, participant};
 use crate::columnar::write::write_buffer;
 use crate::hypertable::{self, guard};
@@ -206,6 +206,11 @@ impl Call {
 
     /// The statement that covers a table's chunks and shards; `None` if it has been executed.
     fn rewrite(self, mut statement: UtilityPlan) -> Option<UtilityPlan> {
+        if matches!(statement.tag(), NodeTag::T_CallStmt | NodeTag::T_ExecuteStmt) && !write::is_standalone() {
+            self.require_reserve();
+            // SAFETY: the arguments are the hook's.
+            statement = unsafe { expressions::evaluate_arguments(statement, self.text, self.params) };
+        }
         // COPY TO cannot read a hypertable or a distributed table, so it becomes a COPY of a query.
         if statement.node().as_copy().is_some() {
             self.require_reserve();

@@ -14,6 +14,7 @@ pub mod index_entries;
 pub mod keyscan;
 pub mod leaves;
 pub mod locked_page;
+pub mod moved_row;
 pub mod page;
 pub mod page_copies;
 pub mod page_delete;

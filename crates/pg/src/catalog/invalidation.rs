@@ -48,6 +48,11 @@ impl Listener {
 /// Like [`Listener::count`], for changes of any relation, function, schema, cast, operator or constraint, and for [`super::name_changes`].
 pub fn count_with_functions() -> u64 {
     static RELATIONS: Listener = Listener::new(drop);
+    RELATIONS.count() + count_functions()
+}
+
+/// The same without relations.
+pub fn count_functions() -> u64 {
     static REGISTERED: Once = Once::new();
     thread_local! {
         static FUNCTIONS: Cell<u64> = const { Cell::new(0) };
@@ -60,7 +65,7 @@ pub fn count_with_functions() -> u64 {
     // SAFETY: the callback raises nothing, and the library is never unloaded.
     let register = |cache| unsafe { pg_sys::CacheRegisterSyscacheCallback(cache as i32, Some(count), 0.into()) };
     REGISTERED.call_once(|| caches.into_iter().for_each(register));
-    RELATIONS.count() + FUNCTIONS.get() + super::name_changes::version()
+    FUNCTIONS.get() + super::name_changes::version()
 }
 
 /// From now on, any change of a function or a cast discards this session's cached plans, as that of an operator always does.

@@ -1,19 +1,51 @@
 //! Work on behalf of another query: running a statement or an expression with its parameters, and printing its plan.
 
 use super::{CompiledExpr, EvalContext, ExecNode, Executor, Slot};
-use crate::memory::ScratchContext;
-use crate::node::{NodeRef, Ref, field};
-use crate::pg_sys::{self, Datum, InstrumentOption, QueryDesc};
-use std::ffi::CStr;
+use crate::memory::{Context, ScratchContext};
+use crate::node::{NodeRef, Ref, construct, field, set};
+use crate::pg_sys::{self, Datum, InstrumentOption, ParamListInfo, QueryDesc};
+use std::ffi::{CStr, c_char};
 use std::ptr::null_mut;
 
 /// Plans and runs a rewritten query with the snapshot and parameters of the one around it, which has locked its tables.
 pub fn execute_unplanned(query: Ref<pg_sys::Query>, executor: Executor, row: &mut dyn FnMut(Slot)) {
     let _scratch = ScratchContext::enter();
-    let (text, parameters) = (executor.es_sourceText, executor.es_param_list_info);
-    // SAFETY: the outer plan holds locks on the query's tables, and the executor's steps are called in their order.
+    // SAFETY: the outer plan holds locks on the query's tables, and its executor's text and parameters outlive the call.
+    unsafe { execute(query, executor.es_snapshot, executor.es_sourceText, executor.es_param_list_info, row) }
+}
+
+/// Computes expressions in one query with a new snapshot, and returns them as constants.
+///
+/// # Safety
+/// They must refer to nothing but `parameters`. Both pointers must be null or valid.
+pub unsafe fn evaluate_in_query(values: &[NodeRef], text: *const c_char, parameters: ParamListInfo) -> Vec<NodeRef> {
+    let query = construct::select(construct::from([], []));
+    set!(query, targetList = construct::target_list(values.iter().copied()));
+    let (memory, mut constants) = (Context::current(), Vec::new());
+    let mut keep = |row: Slot| {
+        row.deform(values.len());
+        constants.extend(values.iter().zip(row.values()).map(|(value, datum)| {
+            // SAFETY: each column has its expression's type, and the copy of the node has a copy of the value.
+            memory.run(|| unsafe { construct::datum_constant(value.result_type(), value.typmod(), value.collation(), datum) }.copy())
+        }));
+    };
+    // SAFETY: the query has no table, and the caller guarantees the pointers.
+    unsafe { execute(query, pg_sys::GetTransactionSnapshot(), text, parameters, &mut keep) };
+    constants
+}
+
+/// # Safety
+/// The query's tables must be locked, the snapshot valid, and the other pointers null or valid.
+unsafe fn execute(
+    query: Ref<pg_sys::Query>,
+    snapshot: pg_sys::Snapshot,
+    text: *const c_char,
+    parameters: ParamListInfo,
+    row: &mut dyn FnMut(Slot),
+) {
+    // SAFETY: the caller guarantees the arguments, and the executor's steps are called in their order.
     unsafe {
-        pg_sys::PushActiveSnapshot(executor.es_snapshot);
+        pg_sys::PushActiveSnapshot(snapshot);
         let plan = pg_sys::pg_plan_query(query.copy().raw(), text, 0, parameters);
         let running = pg_sys::CreateQueryDesc(
             plan,

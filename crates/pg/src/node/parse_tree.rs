@@ -8,7 +8,7 @@ mod relation_names;
 mod utility;
 
 pub use alter_table::Subcommand;
-pub use analysis::{analyze, analyze_and_rewrite, analyze_using_clause};
+pub use analysis::{analyze, analyze_and_rewrite, analyze_execute_argument, analyze_using_clause};
 pub use options::new_option;
 pub use relation_names::{creation_schema, relation_name, table_of_member, table_of_statistics};
 pub use utility::Utility;

@@ -46,9 +46,14 @@ pub fn append(plan: Ref<PlannedStmt>, note: Note, value: u32) {
 
 /// Makes the plan cache discard a finished plan when a relation changes.
 pub fn depend_on_relation(plan: Ref<PlannedStmt>, relation: Oid) {
-    let known = nodes!(plan.relationOids);
-    if !known.oids().contains(&relation) {
-        set!(plan, relationOids = known.append_oid(relation));
+    depend_on_relations(plan, &[relation]);
+}
+
+/// The same for several.
+pub fn depend_on_relations(plan: Ref<PlannedStmt>, relations: &[Oid]) {
+    let mut known = std::collections::HashSet::<Oid>::from_iter(nodes!(plan.relationOids).oids());
+    for relation in relations.iter().copied().filter(|relation| known.insert(*relation)) {
+        set!(plan, relationOids = nodes!(plan.relationOids).append_oid(relation));
     }
 }
 

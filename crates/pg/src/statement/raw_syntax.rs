@@ -6,12 +6,13 @@ use crate::pg_sys::{self, List, Node, NodeTag};
 use std::ffi::{CStr, CString, c_char, c_void};
 
 /// A name as it is written, after case folding.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Name {
     pub schema: Option<CString>,
     pub name: CString,
 }
 
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub enum Mention {
     /// It may also be a CTE.
     Relation(Name),

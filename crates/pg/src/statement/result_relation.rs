@@ -50,6 +50,13 @@ impl ResultRelation {
         node.downcast::<ModifyTableState>().and_then(|modify| field!(modify.resultRelInfo)).map(Self)
     }
 
+    /// All tables that a ModifyTable node modifies. None for other nodes.
+    pub fn all_of(node: ExecNode) -> Vec<Self> {
+        let Some(modify) = node.downcast::<ModifyTableState>() else { return Vec::new() };
+        // SAFETY: the array has `mt_nrels` initialized relations.
+        (0..modify.mt_nrels as usize).map(|position| unsafe { Self::of(modify.resultRelInfo.add(position)) }).collect()
+    }
+
     // PRIVATE: [executor] Adds a table to an executor's `es_trig_target_relations`.
     // Check: `ExecGetTriggerResultRel`.
     /// Opens a locked table for the AFTER triggers that fire with `executor`. Returns all of its entries in that list.

@@ -1,6 +1,7 @@
 //! Runs code in a subtransaction and catches its errors.
 
 use crate::error::{Failure, capture};
+use crate::ffi::headers::TimeoutId;
 use crate::pg_sys;
 use pgrx::prelude::*;
 use std::ffi::c_int;
@@ -68,6 +69,7 @@ fn run<R>(
         pg_sys::MemoryContextSwitchTo(before.0);
         before
     };
+    let had_timeout = awaits_statement_timeout();
     let result = capture::catch(|| {
         let value = body();
         if keep(&value) {
@@ -87,8 +89,26 @@ fn run<R>(
     // A rethrown error may be caught by a caller, so this subtransaction must end first.
     result.map_err(|caught| {
         let failure = caught.failure();
-        if catches(failure.sqlstate) { failure } else { caught.rethrow() }
+        if !catches(failure.sqlstate) {
+            caught.rethrow();
+        }
+        // If both timeouts have expired, PostgreSQL reports the earlier one, and clears the other.
+        if is_locked(&failure) && had_timeout && !awaits_statement_timeout() {
+            ereport!(ERROR, PgSqlErrorCode::ERRCODE_QUERY_CANCELED, "canceling statement due to statement timeout");
+        }
+        failure
     })
+}
+
+/// Whether the statement's timer is running, or has expired without being reported yet.
+fn awaits_statement_timeout() -> bool {
+    unsafe extern "C-unwind" {
+        fn get_timeout_active(timeout: c_int) -> bool;
+        fn get_timeout_indicator(timeout: c_int, reset: bool) -> bool;
+    }
+    let timeout = TimeoutId::STATEMENT_TIMEOUT as c_int;
+    // SAFETY: all three only read variables of this process.
+    unsafe { pg_sys::StatementTimeout > 0 && (get_timeout_active(timeout) || get_timeout_indicator(timeout, false)) }
 }
 
 fn is_no_interrupt(sqlstate: PgSqlErrorCode) -> bool {

@@ -7,7 +7,7 @@ use crate::cluster::metadata::map::{self, NodeId};
 use crate::cluster::transaction::ddl_lock;
 use crate::cluster::transport::rpc::{self, Rpc};
 use crate::pg::catalog::{invalidation, relations};
-use crate::pg::error::OrochiError;
+use crate::pg::error::{OrRaise, OrochiError};
 use crate::pg::memory::ScratchContext;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, core_settings};
@@ -16,7 +16,7 @@ use crate::pg::transaction::subtransaction;
 use pgrx::PgSqlErrorCode;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::CString;
+use std::ffi::{CStr, CString};
 use std::time::{Duration, Instant};
 
 /// How many tables are awaited together. Each takes a slot of `max_worker_processes` on every node.
@@ -37,7 +37,12 @@ const OPEN_GATE_TIMEOUT: Duration = Duration::from_secs(2);
 /// An ordinary wait lasts this much longer than `deadlock_timeout`, which is enough for distributed deadlock detection.
 const DETECTION_TIME: Duration = Duration::from_secs(4);
 
-/// Whether the DDL lock precedes the table locks. If this statement is the first to take it, a backoff releases it too.
+/// How long a statement that has its tables waits for the DDL lock, before it releases them.
+const DDL_LOCK_WAIT: &CStr = c"100ms";
+/// After this many, it keeps the DDL lock while it waits, so that other DDL cannot starve it.
+const MAX_WAITS_WITHOUT_DDL_LOCK: u32 = 3;
+
+/// Whether the statement needs the DDL lock. If it is the first to take that, a backoff releases it too.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum DdlLock {
     Take,
@@ -48,6 +53,8 @@ pub enum DdlLock {
 enum Rollback {
     /// A conflict, which calls for another attempt.
     Retry,
+    /// A table is in use, and the next attempt waits for it without the DDL lock.
+    Contended,
     Failed(OrochiError),
 }
 
@@ -61,7 +68,7 @@ impl From<OrochiError> for Rollback {
 fn tentatively(step: impl FnOnce() -> Result<(), Rollback>) -> Result<bool, OrochiError> {
     match subtransaction::unless_err(step) {
         Ok(()) => Ok(true),
-        Err(Rollback::Retry) => Ok(false),
+        Err(Rollback::Retry | Rollback::Contended) => Ok(false),
         Err(Rollback::Failed(error)) => Err(error),
     }
 }
@@ -70,7 +77,10 @@ fn tentatively(step: impl FnOnce() -> Result<(), Rollback>) -> Result<bool, Oroc
 pub fn all(ddl_lock: DdlLock, list: impl Fn() -> Targets) -> Result<(), OrochiError> {
     let mut acquisition = Acquisition::new();
     while !tentatively(|| acquisition.attempt(ddl_lock, &list))? {
-        lock_gate::sleep(BACKOFF);
+        // Without a wait so far, no transaction has been blocked.
+        if !acquisition.awaited.is_empty() {
+            lock_gate::sleep(BACKOFF);
+        }
     }
     Ok(())
 }
@@ -84,19 +94,41 @@ struct Acquisition {
     backoffs: BTreeMap<Transaction, u32>,
     /// The tables of the last wait. They go first after a backoff, which converges on the application's lock order.
     awaited: Vec<Oid>,
+    /// A wait for tables must not block DDL on other objects.
+    takes_tables_first: bool,
+    waits_without_ddl_lock: u32,
 }
 
 impl Acquisition {
     fn new() -> Self {
         let timeout = core_settings::lock_timeout();
         let deadline = (!timeout.is_zero()).then(|| Instant::now() + timeout);
-        Self { nodes: Vec::new(), deadline, backoffs: BTreeMap::new(), awaited: Vec::new() }
+        Self { nodes: Vec::new(), deadline, backoffs: BTreeMap::new(), awaited: Vec::new(), takes_tables_first: false, waits_without_ddl_lock: 0 }
     }
 
     fn attempt(&mut self, ddl_lock: DdlLock, list: &impl Fn() -> Targets) -> Result<(), Rollback> {
-        if ddl_lock == DdlLock::Take {
-            self.within_deadline(ddl_lock::acquire)?;
+        if ddl_lock == DdlLock::Omit {
+            return self.lock_tables(list, true);
         }
+        if self.takes_tables_first {
+            self.lock_tables(list, true)?;
+            self.takes_tables_first = false;
+            // The holder of the DDL lock may be waiting for these tables.
+            let acquire = || server::with_setting(c"lock_timeout", Some(DDL_LOCK_WAIT), || ddl_lock::acquire().or_raise());
+            subtransaction::catch(PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE, acquire).ok_or(Rollback::Retry)?;
+            return self.lock_tables(list, true);
+        }
+        self.within_deadline(ddl_lock::acquire)?;
+        let must_wait = self.waits_without_ddl_lock == MAX_WAITS_WITHOUT_DDL_LOCK;
+        let outcome = self.lock_tables(list, must_wait);
+        if matches!(outcome, Err(Rollback::Contended)) {
+            self.takes_tables_first = true;
+            self.waits_without_ddl_lock += 1;
+        }
+        outcome
+    }
+
+    fn lock_tables(&mut self, list: &impl Fn() -> Targets, may_wait: bool) -> Result<(), Rollback> {
         invalidation::accept_messages();
         let Some(map) = map::current()? else { return Ok(()) };
         self.nodes = map.nodes.iter().map(|node| node.id).collect();
@@ -105,6 +137,9 @@ impl Acquisition {
             let contended = self.try_lock(&remaining)?;
             if contended.is_empty() {
                 break;
+            }
+            if !may_wait {
+                return Err(Rollback::Contended);
             }
             remaining.sort_by_key(|target| {
                 (!self.awaited.contains(&target.relation), !contended.contains(&target.relation))

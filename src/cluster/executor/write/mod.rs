@@ -52,6 +52,7 @@ pub unsafe extern "C-unwind" fn adapt_fragment(query: *mut QueryDesc) {
     let query = unsafe { Ref::of(query) };
     let Some(top) = query.root_node() else { return };
     let is_in_remote_scope = participant::scope::after_start(query);
+    participant::moved_rows::attach(query, top);
     if let Some(relation) = triggers::disable_in_fragment(top, Command::of(query.operation), is_in_remote_scope) {
         reference::capture::attach_to_fragment(relation, top.executor());
     }

@@ -10,11 +10,11 @@ use crate::cluster::planner::shippable::settings;
 use crate::pg::Rel;
 use crate::pg::catalog::{self, expressions};
 use crate::pg::error::OrochiError;
-use crate::pg::node::{Command, Ref, dml};
+use crate::pg::node::{Command, Ref, child, dml};
 use crate::pg::pg_sys;
 use crate::pg::statement::triggers::Trigger;
 
-pub use observation::{by_node as node_observes_changes, by_tree as observes_changes};
+pub use observation::{by_node as node_observes_changes, by_tree as observes_changes, reads_drawn_values};
 
 /// For the domains of a table's columns.
 pub fn domains_observe_changes(table: Rel) -> bool {
@@ -53,6 +53,21 @@ pub fn storing_observes_changes(table: Rel, events: &[Command]) -> bool {
             .any(observes_changes)
         || target::user_partitions(table)
             .any(|partition| partition.is_none_or(|it| storing_observes_changes(it.rel(), events)))
+}
+
+/// Whether what runs while a row is inserted asks for the values that the row has drawn from sequences.
+pub fn storing_reads_drawn_values(table: Rel) -> bool {
+    let triggers = Trigger::per_row_of(table, &[Command::Insert, Command::Update]);
+    let conditions = triggers.iter().filter_map(|(_, condition)| *condition);
+    triggers.iter().any(|(trigger, _)| trigger.is_before() && observation::function_reads_drawn_values(trigger.tgfoid))
+        || conditions.chain(expressions::table_checks(table)).any(reads_drawn_values)
+        || target::user_partitions(table).any(|partition| partition.is_none_or(|it| storing_reads_drawn_values(it.rel())))
+}
+
+/// The same, with the clauses of an INSERT that follow the computation of a row.
+pub fn inserting_reads_drawn_values(insert: Ref<pg_sys::Query>, table: Rel) -> bool {
+    let clauses = [child!(insert.returningList), child!(insert.onConflict), child!(insert.withCheckOptions)];
+    clauses.into_iter().flatten().any(reads_drawn_values) || storing_reads_drawn_values(table)
 }
 
 /// Whether a statement reads a setting that it changes itself, or through a BEFORE ROW trigger.

@@ -5,11 +5,12 @@
 //!
 //! - [`body`], [`plpgsql`]: the names in a function's source. [`compiled`], [`builtin`]: functions without one.
 //! - [`search`]: follows the names, and the triggers, policies, domains and casts that belong to their objects.
-//! - [`domains`]: what a cast may run.
+//! - [`domains`]: what a cast may run. [`cache`]: when results are outdated.
 //! - [`settings`], [`session_use`], [`observation`]: three kinds of effects.
 
 mod body;
 mod builtin;
+mod cache;
 mod compiled;
 mod domains;
 pub(in crate::cluster) mod observation;
@@ -27,7 +28,6 @@ use crate::pg::catalog::aggregate_support::AggregateSupport;
 use crate::pg::catalog::{self, Function, expressions};
 use crate::pg::node::{NodeRef, nodes};
 use crate::pg::pg_sys::{self, Oid};
-use crate::pg::session_state::CatalogCache;
 use domains::DomainCode;
 use std::collections::BTreeSet;
 use std::ffi::CStr;
@@ -49,6 +49,8 @@ pub struct Effects {
     /// It calls a function of this extension, whose queries are not listed.
     pub calls_orochi: bool,
     pub may_write: bool,
+    /// It calls `currval` or `lastval`.
+    pub reads_drawn_values: bool,
     /// The other user functions that it may call.
     pub callees: Vec<Oid>,
     /// The relations whose definitions were analyzed. A plan that relies on these effects depends on them.
@@ -58,13 +60,9 @@ pub struct Effects {
     pub session: SessionUse,
 }
 
-thread_local! {
-    static CACHE: CatalogCache<Rc<Effects>> = const { CatalogCache::for_functions() };
-}
-
 impl Effects {
     pub fn of(function: Oid) -> Rc<Self> {
-        CatalogCache::get(&CACHE, function, || Rc::new(search::effects_of(function)))
+        cache::get(function, || search::effects_of(function))
     }
 
     /// Those of a call of `current_setting` or `set_config`, also by an operator.

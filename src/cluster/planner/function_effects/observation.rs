@@ -3,7 +3,7 @@
 //! Every VOLATILE function may, except the built-in and bundled ones that are known to run no query.
 
 use super::domains::DomainCode;
-use super::{aggregate_steps, compiled, default_arguments};
+use super::{Effects, aggregate_steps, compiled, default_arguments};
 use crate::pg::catalog::{self, Function, Volatility};
 use crate::pg::memory::stack;
 use crate::pg::node::NodeRef;
@@ -38,4 +38,18 @@ pub fn by_type(kind: Oid) -> bool {
 pub(super) fn by_calls(node: NodeRef) -> bool {
     stack::check_depth();
     node.functions().into_iter().any(by_function) || default_arguments(node).is_some_and(by_tree)
+}
+
+pub(super) fn is_drawn_value_reader(function: Oid) -> bool {
+    [pg_sys::F_CURRVAL, pg_sys::F_LASTVAL].contains(&function.to_u32())
+}
+
+/// Whether a function may call `currval` or `lastval`, whose result changes when the next row draws from a sequence.
+pub fn function_reads_drawn_values(function: Oid) -> bool {
+    is_drawn_value_reader(function) || catalog::is_user_defined(function) && Effects::of(function).reads_drawn_values
+}
+
+/// The same for an expression.
+pub fn reads_drawn_values(tree: NodeRef) -> bool {
+    tree.contains(&mut |node| node.functions().into_iter().any(function_reads_drawn_values))
 }

@@ -3,6 +3,7 @@
 //! The search path of a call is not known in advance, so an unqualified name stands for all objects with that name.
 
 use super::body::{Body, relations_named};
+use super::cache::Sources;
 use super::{Effects, SNAPSHOT_FUNCTION, Settings, compiled, domains, observation, session_use};
 use crate::cluster::metadata::definition::Distribution;
 use crate::pg::catalog::implicit_code::{self, Conversion};
@@ -57,6 +58,10 @@ impl Path {
 #[derive(Default)]
 struct Search {
     found: Effects,
+    sources: Sources,
+    /// With a schema for each tenant, many bodies have the same names, and each name has many objects.
+    mentions: HashSet<(Mention, Path)>,
+    hints: HashSet<(CString, Path)>,
     functions: HashSet<(Oid, Path)>,
     relations: HashSet<(Oid, Path)>,
     targets: HashSet<Oid>,
@@ -67,7 +72,7 @@ struct Search {
     source_paths: HashSet<Path>,
 }
 
-pub fn effects_of(function: Oid) -> Effects {
+pub fn effects_of(function: Oid) -> (Effects, Sources) {
     // Any new function or cast may be what a name in a body means.
     invalidation::reset_plans_when_functions_change();
     let mut search = Search::default();
@@ -82,7 +87,8 @@ pub fn effects_of(function: Oid) -> Effects {
     }
     found.session.check_changed_settings(&found.changed_settings);
     found.session.depends_on_node |= !found.read_settings.are_custom();
-    found
+    search.sources.relations.extend(&found.relations);
+    (found, search.sources)
 }
 
 /// The casts and operators whose functions may have effects.
@@ -180,6 +186,7 @@ impl Search {
             let path = Path { is_stable: path.has_stable_calls, ..path };
             self.unknown("a function that runs queries", Volatility::Stable, path);
         }
+        self.found.reads_drawn_values |= observation::is_drawn_value_reader(function);
         if function.to_u32() == pg_sys::F_PG_SHOW_ALL_SETTINGS {
             self.found.read_settings.add(&Settings::any());
         }
@@ -208,14 +215,20 @@ impl Search {
         }
         for name in body.names() {
             self.identifier(&name, path);
+            self.sources.names.insert(name);
         }
         for hint in &body.hints {
+            if !self.hints.insert((hint.clone(), path)) {
+                continue;
+            }
             lookup::relations_named(hint).into_iter().for_each(|relation| self.relation(relation, path));
             let functions = lookup::functions_named(hint).into_iter();
             functions.filter(|it| catalog::is_user_defined(*it)).for_each(|function| self.function(function, path));
         }
         for mention in &body.mentions {
-            self.mention(mention, path);
+            if self.mentions.insert((mention.clone(), path)) {
+                self.mention(mention, path);
+            }
         }
     }
 
@@ -239,7 +252,10 @@ impl Search {
         let setting = |name: Option<&CString>| Settings::named(name.map(|name| name.as_bytes()));
         match mention {
             Mention::Relation(name) => relations_named(name).into_iter().for_each(|it| self.relation(it, path)),
-            Mention::Target(name) => relations_named(name).into_iter().for_each(|it| self.target(it)),
+            Mention::Target(name) => {
+                self.sources.names.insert(name.name.clone());
+                relations_named(name).into_iter().for_each(|it| self.target(it))
+            }
             Mention::Call { function, literals } => self.call(&function.name, literals, path),
             Mention::Operator(name) if COMPARISONS.contains(&name.as_c_str()) => {}
             Mention::Operator(name) => {
@@ -291,6 +307,7 @@ impl Search {
         }
         for name in literals.iter().flatten().filter(|_| takes_relations).flat_map(|it| names_in_literal(it)) {
             lookup::relations_named(&name).into_iter().for_each(|relation| self.require_shared(relation, path));
+            self.sources.names.insert(name);
         }
         // A cast can be written like a call.
         lookup::types_named(name).into_iter().for_each(|kind| self.kind(kind, path));
@@ -343,6 +360,7 @@ impl Search {
     }
 
     fn require_shared(&mut self, relation: Oid, path: Path) {
+        self.sources.relations.insert(relation);
         if catalog::is_user_defined(relation) && session_use::is_local(relation) {
             self.session_use(format!("local relation {}", relations::sql_name(relation)), path);
         }
@@ -415,6 +433,7 @@ impl Search {
             return;
         }
         stack::check_depth();
+        self.sources.relations.insert(catalog::type_relation(kind));
         if TypeKind::of(kind) == TypeKind::Domain {
             name_changes::watch_type(kind);
             let trees = implicit_code::domain_constraints(kind).into_iter().chain(implicit_code::domain_default(kind));

@@ -109,6 +109,7 @@ fn plan(
         volatile::rereads_settings(if query.command() == Command::Insert { top } else { statement }, table);
     // The planner adds the domain checks of omitted columns later.
     let is_unbatched = inserts_rows && (rereads_settings || volatile::domains_observe_changes(table))
+        || inserts_rows && volatile::inserting_reads_drawn_values(statement, table)
         || !inserts_one_row(top) && volatile::observes_changes(top.node());
     let omitted = if query == top { serials::omitted(query, table) } else { Vec::new() };
     let mut plan = WritePlan {

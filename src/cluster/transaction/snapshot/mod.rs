@@ -4,10 +4,12 @@
 //! - [`reads`], [`tables`]: what a statement reads. [`reader`]: one node's steps. [`poll`]: the messages.
 //! - [`distributed`]: the coordinator's side. [`running`]: its open statements. [`held`]: the participant's side.
 //! - [`foresight`]: refuses reads that a statement's snapshot does not cover. [`release`]: the end of its snapshots.
+//! - [`expressions`]: calls outside queries.
 //! - [`fixed`]: transaction-level snapshots. [`gate`]: the protocol during a rolling upgrade.
 //! - [`mod@standby_reads`]: queries on standbys. [`transfer`]: how those get the snapshot.
 
 mod distributed;
+pub mod expressions;
 mod fixed;
 mod foresight;
 mod gate;

@@ -189,6 +189,7 @@ pub unsafe extern "C-unwind" fn note_calls(plan: *mut PlannedStmt, calls: *mut L
     let direct = plain.oids().into_iter().chain(in_from.oids().into_iter().flat_map(remaining));
     direct.for_each(|function| plan_notes::append(plan, Note::Call, function.to_u32()));
     in_policies.oids().into_iter().for_each(|function| plan_notes::append(plan, Note::PolicyCall, function.to_u32()));
+    super::expressions::keep_as_query(plan, &plain.oids());
     if [plain, in_from, in_policies].iter().any(|list| !list.is_empty()) {
         super::note_plan();
     }
@@ -203,6 +204,6 @@ pub unsafe extern "C-unwind" fn depend_on_calls(plan: *mut PlannedStmt, calls: *
     // SAFETY: nothing else refers to the new plan yet, and `calls` is a list of OID lists.
     let (plan, calls) = unsafe { (Ref::of(plan), NodeList::new(calls)) };
     for function in calls.lists().flat_map(NodeList::oids) {
-        Effects::of(function).relations.iter().for_each(|relation| plan_notes::depend_on_relation(plan, *relation));
+        plan_notes::depend_on_relations(plan, &Effects::of(function).relations);
     }
 }

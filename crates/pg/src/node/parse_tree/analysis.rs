@@ -32,3 +32,10 @@ pub fn analyze_using_clause(table: Rel, expression: NodeRef) -> Option<NodeRef> 
         NodeRef::new(pg_sys::transformExpr(state, expression.copy().raw(), kind))
     }
 }
+
+/// Analyzes a copy of an argument of EXECUTE.
+pub fn analyze_execute_argument(expression: NodeRef) -> Option<NodeRef> {
+    let kind = pg_sys::ParseExprKind::EXPR_KIND_EXECUTE_PARAMETER;
+    // SAFETY: the parse state is new, and an unknown node raises an error.
+    unsafe { NodeRef::new(pg_sys::transformExpr(pg_sys::make_parsestate(null_mut()), expression.copy().raw(), kind)) }
+}

@@ -86,6 +86,7 @@ pub fn fill(statement: &Statement, router: fn(&Load) -> Box<dyn Router>) -> Resu
             || target::has_own_triggers(table));
     let is_unbatched = checks_domains
         || filter.is_some_and(volatile::observes_changes)
+        || !is_part && volatile::storing_reads_drawn_values(table)
         || volatile::defaults_observe_changes(table, if statement.has_default_marker() { &[] } else { &columns });
     if is_part {
         input.hide_values();

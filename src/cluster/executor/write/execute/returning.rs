@@ -46,7 +46,7 @@ pub fn with_projection(
     set!(statement, returningList = tree::target_list(inputs.clone()));
     let rows = RowStore::new(inputs.into_iter().map(pushdown::in_transit));
     let projection = tree::select(outputs, Some(store_entry(NAME, &rows)), Vec::new());
-    if !subqueries.observes_changes(projection.node()) {
+    if !subqueries.observes_changes(projection.node()) && !volatile::reads_drawn_values(projection.node()) {
         let count = write(statement, dispatcher, Some(&rows))?;
         return subqueries.with(NAME, &rows).run_into(projection, result).map(|()| count);
     }

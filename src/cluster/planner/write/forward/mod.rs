@@ -112,7 +112,9 @@ impl Candidate {
         })?;
         let is_left_to_owner = |insert: Ref<Query>, entry: Ref<TargetEntry>| {
             if serials::is_default(entry, open_target(insert).rel()) {
-                return owner.draws_sequences().then_some(true);
+                // The other values would be computed first, in the statement's SELECT.
+                let is_read = insert.outputs().any(|other| volatile::reads_drawn_values(other.value()));
+                return (owner.draws_sequences() && !is_read).then_some(true);
             }
             // A constraint violation would show the defaults that a CTE names.
             let is_hidden = !insert.canSetTag && top.hasModifyingCTE && !compat::is_supplied(insert, entry.resno);

@@ -6,6 +6,7 @@
 use crate::cluster::executor::write::dispatch::Dispatcher;
 use crate::cluster::executor::write::errors::unsupported;
 use crate::cluster::executor::write::execute::insert::Inserter;
+use crate::cluster::executor::write::participant::moved_rows;
 use crate::cluster::executor::write::row_store::RowStore;
 use crate::cluster::executor::write::{fragment, tree};
 use crate::cluster::metadata::map::NodeId;
@@ -50,7 +51,7 @@ impl<'a> RowMover<'a> {
                 commandType = Command::Delete,
                 targetList = Nil
             );
-            (node, fragment::sql(query, self.dispatcher.aliases()))
+            (node, fragment::sql(query, self.dispatcher.aliases()) + moved_rows::COMMENT)
         };
         self.dispatcher.write_each(&Vec::from_iter(updates.into_iter().map(delete)), Some(&self.rows)).map(drop)
     }
