@@ -15,6 +15,7 @@ def add_setup_commands(add: AddCommand) -> None:
     init.add_argument("--adopt", type=path, metavar="DATA_DIRECTORY", help="make this running standalone server the first node, with its data and backups")
     init.add_argument("--unit", help="the systemd unit of the adopted server, which is stopped and disabled")
     init.add_argument("--allow", action="append", metavar="CIDR", help="a network of the machines or their clients (default: the directly connected ones)")
+    init.add_argument("--no-tls", action="store_true", help="send rows and WAL between the machines unencrypted")
     join = add("join", "setup", "set up another machine of the cluster, add one, or replace one")
     join.add_argument("member", metavar="HOST", help="a machine that is already set up")
     join.add_argument("--replace", metavar="HOST", help="take over the servers of this lost or running machine, and remove it")

@@ -37,6 +37,13 @@ def refuse_second_cluster(topology: Topology, hosts: list[str], password: str, o
             raise Failure(f"{host} already belongs to a cluster: to replace this machine, run orochi_ctl join {host}")
 
 
+def require_encryption(topology: Topology, options: argparse.Namespace) -> None:
+    if topology.tls and options.no_tls:
+        raise Failure("--no-tls contradicts --tls-cert")
+    if not topology.tls and not options.no_tls:
+        raise Failure("rows and WAL would travel between the machines unencrypted: pass --tls-cert, --tls-key and --tls-ca, or --no-tls")
+
+
 def init(options: argparse.Namespace) -> None:
     preflight.check_system()
     earlier = choices.earlier_deployment()
@@ -54,6 +61,8 @@ def init(options: argparse.Namespace) -> None:
         setup = Setup(deployment, password, options, Inheritance(admitted_hosts() or topology.machines, authorities=authorities))
     else:
         setup = Setup(deployment, password, options, Inheritance(topology.machines))
+    if not earlier:
+        require_encryption(topology, options)
     if not setup.servers[0].data.exists():
         refuse_second_cluster(topology, setup.inherited.hosts, password, options)
     setup.run()

@@ -4,11 +4,11 @@
 //! and numeric loses its sign and magnitude. The affected values have a *revised* hash; all others keep PostgreSQL's.
 
 mod containers;
+pub mod enums;
 
 use crate::pg::catalog::BuiltinType;
 use crate::pg::catalog::types::CachedFunction;
 use crate::pg::error::OrochiError;
-use crate::pg::fmgr::function::output_with;
 use crate::pg::node::Ref;
 use crate::pg::pg_sys::{self, Datum, Oid};
 use crate::pg::types::varlena;
@@ -114,10 +114,7 @@ impl Hasher {
                     hash::integer(days.wrapping_mul(86_400_000_000).wrapping_add(interval.time))
                 }
                 Method::TimeTz => Hash::revised_bytes(&*value.cast_mut_ptr::<[u8; 12]>(), 0),
-                Method::EnumLabel => {
-                    let label = output_with(pg_sys::F_ENUM_OUT, value);
-                    Hash::original(xxhash_rust::xxh3::xxh3_64(label.to_bytes()))
-                }
+                Method::EnumLabel => Hash::original(enums::hash(self.base_type, value)),
                 Method::Bytes | Method::Catalog => self.original(value),
                 Method::Array | Method::Record | Method::Range | Method::Multirange | Method::Jsonb => {
                     containers::revised_hash(self, value).unwrap_or_else(|| self.original(value))

@@ -8,6 +8,7 @@ use crate::cluster::planner::router::delegation;
 use crate::cluster::session::{redirect, running_trigger, storage};
 use crate::cluster::sys::analysis;
 use crate::functions::gapfill;
+use crate::monitor::other_backups;
 use crate::partitioning::parts::storage_guard;
 use crate::pg::catalog::object_access;
 use crate::pg::executor::tables_in_use;
@@ -37,6 +38,9 @@ pub unsafe extern "C-unwind" fn object_access(
     }
     if redirect::guard::is_active() && access == ObjectAccessType::OAT_FUNCTION_EXECUTE {
         redirect::guard::on_call(object);
+    }
+    if access == ObjectAccessType::OAT_FUNCTION_EXECUTE && other_backups::is_start(object) {
+        other_backups::before_start();
     }
     if let Some(next) = PREVIOUS.get().and_then(|p| p.object_access) {
         // SAFETY: the arguments are passed on unchanged, and this frame owns nothing that an ERROR could leak.

@@ -19,27 +19,25 @@ pub const DISCARDED_WAL_FILE: &str = "orochi_discarded_wal.json";
 const PUSH_COMMAND: &str = "backup pgbackrest-push";
 /// Has the configuration files of the servers that `orochi_ctl init` and `join` create.
 const DEPLOYMENT_DIRECTORY: &str = "/etc/orochi/";
-const DAY: u64 = 24 * 3600;
+pub(super) const DAY: u64 = 24 * 3600;
 const DAYS_FROM_1970_TO_2000: i64 = 10_957;
 /// Allows for the clock skew between a node's machines.
 const MARGIN: u64 = 3600;
 /// Stands for an unknown age.
-const MAX_DAYS: u64 = 36_500;
+pub(super) const MAX_DAYS: u64 = 36_500;
 
-/// How far back a restore can go. It is rounded up to days, so that it rarely changes.
+/// How far back a restore can go.
 pub fn reach() -> Duration {
-    let days_since_horizon = |backups: Backups| (backups.horizon.age().as_secs() + MARGIN).div_ceil(DAY);
-    let days = match Backups::read() {
-        Ok(Some(backups)) if !backups.is_disabled() => days_since_horizon(backups),
-        // There may be backups of any age.
-        Err(_) => MAX_DAYS,
-        Ok(_) if is_archiving_with_ctl() => MAX_DAYS,
+    let unknown = Duration::from_secs(DAY * MAX_DAYS);
+    match Backups::read() {
+        Ok(Some(backups)) if !backups.is_disabled() => backups.horizon.age_in_days(),
+        Err(_) => unknown,
+        Ok(_) if is_archiving_with_ctl() => unknown,
         Ok(Some(backups)) if backups.disabled_until.is_some_and(|until| until.age().is_zero()) => {
-            days_since_horizon(backups)
+            backups.horizon.age_in_days()
         }
-        Ok(_) => 0,
-    };
-    Duration::from_secs(DAY * days)
+        Ok(_) => Duration::ZERO,
+    }
 }
 
 /// Whether `archive_command` writes to a repository of `orochi_ctl`.
@@ -79,6 +77,11 @@ impl Time {
     /// Zero for a time in the future.
     pub fn age(self) -> Duration {
         SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(Duration::from_secs(self.0))
+    }
+
+    /// The same with a margin, and rounded up to days, so that it rarely changes.
+    pub(super) fn age_in_days(self) -> Duration {
+        Duration::from_secs((self.age().as_secs() + MARGIN).next_multiple_of(DAY))
     }
 }
 

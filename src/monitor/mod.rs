@@ -7,6 +7,7 @@ pub mod health;
 pub mod json_query;
 pub mod metrics;
 pub mod prometheus;
+pub mod other_backups;
 pub mod read_failures;
 mod sql;
 
@@ -14,6 +15,7 @@ use crate::pg::server::shmem;
 
 /// Registers the reports of the module itself. Call once, in `_PG_init`.
 pub fn init() {
+    other_backups::define_setting();
     shmem::register(&counters::AREA);
     read_failures::register_lock();
     health::pages::FAILURES.register();

@@ -4,7 +4,7 @@
 //! passes it to the assign hook separately.
 
 use super::setting_enums::{Addressing, Checksum, Encryption, Provider};
-use crate::monitor::backups;
+use crate::monitor::{backups, other_backups};
 use crate::pg::compat::workers::setting_memory;
 use crate::pg::pg_sys;
 use crate::pg::server::process;
@@ -100,7 +100,7 @@ pub fn init() {
     define_numbers();
     GucRegistry::define_bool_guc(
         c"orochi.s3_read_only",
-        c"Forbids writing and deleting objects in orochi.s3_bucket.",
+        c"Forbids writing and deleting objects in orochi.s3_bucket, except for its holder list.",
         c"For a copy of a server, which reads the cold chunks of its original.",
         &READ_ONLY,
         GucContext::Sighup,
@@ -309,7 +309,7 @@ fn define_numbers() {
     GucRegistry::define_int_guc(
         c"orochi.object_keep_minutes",
         c"Grace period before unreferenced S3 objects are deleted.",
-        c"A backup restored within this period can still read its cold chunks.",
+        c"A disk snapshot that is started within this period can still read its cold chunks.",
         &KEEP_MINUTES,
         0,
         525_600,
@@ -442,9 +442,10 @@ pub fn page_cost() -> f64 {
     PAGE_COST.get()
 }
 
-/// How long unused objects are kept: `orochi.object_keep_minutes`, or longer if a backup of `orochi_ctl` is older.
+/// How long unused objects are kept: `orochi.object_keep_minutes`, or longer if a backup is older.
 pub fn keep() -> Duration {
-    Duration::from_secs(60 * u64::try_from(KEEP_MINUTES.get()).unwrap_or(0)).max(backups::reach())
+    let grace_period = Duration::from_secs(60 * number(&KEEP_MINUTES));
+    grace_period.max(backups::reach()).max(other_backups::reach())
 }
 
 /// Garbage collection interval for unreferenced objects.

@@ -2,7 +2,7 @@
 //!
 //! Stripe descriptors determine which objects are in use, so scanning them suffices after a crash, rollback, TRUNCATE,
 //! DROP TABLE or rewrite. Once no snapshot can see a descriptor, its objects are recorded with the current LSN. They
-//! are deleted when `orochi.object_keep_minutes` have passed, no backup of `orochi_ctl` is older, all standbys have
+//! are deleted when `orochi.object_keep_minutes` have passed, no backup is older, all standbys have
 //! reached that LSN, and no copy of the database references them ([`holders`]).
 
 use super::retention::{self, EXPIRED};
@@ -45,10 +45,8 @@ fn schedule(_context: &JobContext) -> Result<JobReport, JobError> {
     Ok(JobReport::default())
 }
 
-/// A read-only bucket gets no holder lists either.
 fn has_work() -> bool {
     objects::are_complete()
-        && !objects::is_read_only()
         && holders::table().is_some()
         && (!groups().is_empty() || publisher::unvisited().iter().any(|other| !other.connectable))
 }
@@ -80,6 +78,7 @@ fn clean(context: &JobContext) -> JobReport {
     }
     let started = Instant::now();
     while !context.should_stop()
+        && !objects::is_read_only()
         && !report.more
         && server::transaction(has_expired_objects)
         && publisher::publish_others(context, |_| true)

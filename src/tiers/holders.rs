@@ -15,12 +15,12 @@ use crate::pg::pg_sys::Oid;
 use crate::pg::server::{self, random};
 use crate::pg::spi;
 use crate::workers::EXTENSION;
+use orochi_objects::blob::HOLDER_PREFIX as PREFIX;
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::fs;
 use std::time::{Duration, SystemTime};
 
-const PREFIX: &str = "orochi/holders/";
 /// Maximum interval between rewrites of a list.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// A list this old is assumed to belong to a dropped database.

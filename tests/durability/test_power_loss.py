@@ -107,7 +107,7 @@ def network(installation):
             machine.install()
         try:
             first, *others = network.machines
-            first.run(f"orochi_ctl init --machines {','.join(hosts)} {common} " + " ".join(f"--set {name}={value}" for name, value in chosen.items()))
+            first.run(f"orochi_ctl init --no-tls --machines {','.join(hosts)} {common} " + " ".join(f"--set {name}={value}" for name, value in chosen.items()))
             for machine in others:
                 machine.run(f"orochi_ctl join {first.host} {common}")
             yield network

@@ -9,6 +9,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The keys of all blobs begin with this.
 pub const PREFIX: &str = "orochi/chunks/";
+/// The keys of the lists that say which blobs a database needs.
+pub const HOLDER_PREFIX: &str = "orochi/holders/";
 /// Size of an object. One is held in memory during an upload.
 pub const PART: u64 = 16 << 20;
 

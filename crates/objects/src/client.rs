@@ -138,6 +138,10 @@ impl Bucket {
                 .set_checksum_algorithm(checksum.clone())
                 .send()
         };
+        // A read-only copy has to say which objects of its original it needs.
+        if key.starts_with(blob::HOLDER_PREFIX) {
+            return self.send(key, bytes.len(), request).await.map(drop);
+        }
         self.send_write(key, bytes.len(), request).await.map(drop)
     }
 
@@ -219,7 +223,7 @@ impl Bucket {
         self.send("", 0, || request.clone().send()).await.map(drop)
     }
 
-    /// Sends a request that changes the bucket. All such requests must pass through here.
+    /// Sends a request that changes the bucket. All such requests must pass through here, except for holder lists.
     async fn send_write<T, E, F>(&self, key: &str, upload_bytes: usize, request: impl Fn() -> F) -> Result<T, Fault>
     where
         E: ProvideErrorMetadata + Error + 'static,

@@ -13,6 +13,8 @@ use crate::map::NodeId;
 use controller::{Observation, Orders};
 use vitals::Vitals;
 
+pub const SILENCE_LIMIT: std::time::Duration = std::time::Duration::from_secs(3);
+
 #[derive(Clone, Debug, Default)]
 pub struct Instructions {
     pub orders: Orders,
@@ -27,6 +29,8 @@ pub struct Instructions {
     pub is_paused: bool,
     /// This primary is fenced and cut off from most voters, so its clients should go elsewhere.
     pub is_isolated: bool,
+    /// Most voters have been silent for [`SILENCE_LIMIT`], so this server may not hear of their decisions.
+    pub lacks_majority: bool,
     /// Another node's primary, to which only this primary's standby has a link.
     pub severed_from: Option<Address>,
     /// Members for which this server must keep no replication slot.

@@ -106,6 +106,7 @@ fn run_member(seat: &ServiceSlot, directory: &Directory, memory: &WorkMemory) ->
             attempt(&mut || executor.maintain_settings(instructions));
             attempt(&mut || executor.archive.maintain(instructions));
             attempt(&mut || executor.repair(instructions));
+            crate::cluster::session::set_lacks_majority(instructions.lacks_majority);
             attempt(&mut transaction::supervise);
         }
         attempt(&mut fence::sessions::complete_smart_shutdown);

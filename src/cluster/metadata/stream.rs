@@ -70,7 +70,12 @@ pub fn is_shared(table: Oid) -> bool {
 }
 
 fn is_requested() -> bool {
-    logical::is_replication_connection() || settings::read_scope() == settings::Scope::Node
+    logical::is_replication_connection() || is_confirmed()
+}
+
+/// Whether the session has said that it wants only this node's rows.
+pub fn is_confirmed() -> bool {
+    settings::read_scope() == settings::Scope::Node
 }
 
 /// Whether this session reads a table for the initial contents of this node's stream.

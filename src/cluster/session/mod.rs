@@ -18,6 +18,8 @@ pub mod running_trigger;
 pub mod statements;
 pub mod storage;
 
+pub(super) use advisory::fencing::set_lacks_majority;
+
 use super::metadata::map::{self, ClusterMap, NodeId, Version};
 use super::metadata::settings::Scope;
 use super::participant::{self, callback};

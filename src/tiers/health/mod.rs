@@ -2,6 +2,7 @@
 //!
 //! Queries and the [`survey`] record failures. The check retries them, and reports those that remain.
 
+mod held;
 mod survey;
 
 use crate::columnar::am;
@@ -69,6 +70,7 @@ fn check(rows: &mut Vec<HealthRow>) {
         }
     }
     rows.extend(coverage.filter(|_| rows.len() == before).map(|detail| HealthRow::new(CHECK, Status::Ok, detail)));
+    rows.extend(held::check());
 }
 
 /// A table's name and cold stripes. `None` if it is locked or dropped, or has damage that the check `columnar table` reports.

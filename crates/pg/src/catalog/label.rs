@@ -14,6 +14,8 @@ pub const HYPERTABLE: &CStr = c"orochi_hypertable";
 pub const DISTRIBUTED: &CStr = c"orochi_cluster";
 /// The provider whose labels say where a function's calls run.
 pub const FUNCTION: &CStr = c"orochi_function";
+/// The provider whose labels hold the first names of an enum's renamed values.
+pub const ENUM: &CStr = c"orochi_enum";
 /// The provider whose labels mark the targets of mirrors.
 pub const MIRROR: &CStr = c"orochi_mirror";
 
@@ -39,7 +41,7 @@ struct Provider {
     installed: Once,
 }
 
-static PROVIDERS: [Provider; 9] = [
+static PROVIDERS: [Provider; 10] = [
     provider(check_label::<0>),
     provider(check_label::<1>),
     provider(check_label::<2>),
@@ -49,6 +51,7 @@ static PROVIDERS: [Provider; 9] = [
     provider(check_label::<6>),
     provider(check_label::<7>),
     provider(check_label::<8>),
+    provider(check_label::<9>),
 ];
 
 const fn provider(

@@ -103,6 +103,7 @@ fn changed_object(statement: NodeRef) -> Option<Object> {
             kind @ (OBJECT_ROLE | OBJECT_SCHEMA) => find(kind, word!(RenameStmt.subname)),
             kind => find(kind, name!(RenameStmt.object)),
         },
+        NodeTag::T_SecLabelStmt => find(statement.cast::<pg_sys::SecLabelStmt>()?.objtype, name!(SecLabelStmt.object)),
         NodeTag::T_ViewStmt if statement.cast::<pg_sys::ViewStmt>()?.replace => {
             parse_tree::relation_to_create(name!(ViewStmt.view).cast()?).map(|view| (pg_sys::RelationRelationId, view))
         }

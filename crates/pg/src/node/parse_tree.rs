@@ -80,6 +80,7 @@ tagged! {
     CreateStmt: T_CreateStmt,
     CreateSubscriptionStmt: T_CreateSubscriptionStmt,
     CreateTableAsStmt: T_CreateTableAsStmt,
+    CreateTableSpaceStmt: T_CreateTableSpaceStmt,
     CreateTransformStmt: T_CreateTransformStmt,
     CreateTrigStmt: T_CreateTrigStmt,
     CreatedbStmt: T_CreatedbStmt,
@@ -168,6 +169,14 @@ pub fn relation_to_create(name: Ref<RangeVar>) -> Option<Oid> {
     // SAFETY: catalog lookups by a well-formed name.
     let found = unsafe { pg_sys::get_relname_relid(name.relname, pg_sys::RangeVarGetCreationNamespace(name.raw())) };
     (found != pg_sys::InvalidOid).then_some(found)
+}
+
+/// The name of that schema.
+pub fn schema_to_create_in(name: Ref<RangeVar>) -> String {
+    // SAFETY: the first call returns an existing schema, whose name the second copies.
+    let schema = unsafe { pg_sys::get_namespace_name(pg_sys::RangeVarGetCreationNamespace(name.raw())).as_ref() };
+    // SAFETY: the copy is terminated.
+    schema.map(|first| unsafe { std::ffi::CStr::from_ptr(first) }.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
 /// The relation that the strings of a qualified name refer to.

@@ -247,6 +247,7 @@ impl<C: Channels> Member<C> {
             _ => false,
         };
         let is_isolated = self.is_isolated(&mut failover.cut_off, &orders, seen.settings.failover_timeout);
+        let lacks_majority = !self.reaches_majority(crate::failover::SILENCE_LIMIT.max(3 * self.pace.beat));
         if is_isolated && let Orders::Serve { access, .. } = &mut orders {
             *access = Access::Closed;
         }
@@ -267,6 +268,7 @@ impl<C: Channels> Member<C> {
                 upstream,
                 is_paused: set.is_paused,
                 is_isolated,
+                lacks_majority,
                 severed_from: severed.filter(|_| is_severed).and_then(|primary| state.address_of(primary)),
                 obsolete_slots: own_set.chain(&state.replicas.retired).copied().collect(),
                 replay_epoch: failover.controller.replay_epoch(set),

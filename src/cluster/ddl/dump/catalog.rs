@@ -62,6 +62,9 @@ fn rewrite_client_query(query: Ref<Query>, text: &CStr) -> Result<bool, OrochiEr
         super::begin(guards::choose_layout()?);
     }
     let is_logical = layout() == Some(Layout::Logical);
+    if kind == DumpQuery::Tables && is_logical {
+        part_schemas::matched_names().iter().try_for_each(|names| guards::check_schemas(names))?;
+    }
     let for_part_schemas = match kind {
         DumpQuery::SchemaPattern => part_schemas::pattern_query(&text),
         DumpQuery::Schemas => part_schemas::schemas_query(&text)?,

@@ -20,7 +20,7 @@ use crate::pg::session_state::PerTransaction;
 use crate::pg::transaction::state;
 use crate::pg::{LockMode, OpenRel, partition};
 use pgrx::PgSqlErrorCode;
-use std::ffi::CStr;
+use std::ffi::{CStr, CString};
 
 /// pg_dump calls this function only when it dumps the data of the whole database.
 const WHOLE_DATABASE: &str = "orochi_internal.jobs_to_dump()";
@@ -121,10 +121,19 @@ fn require_all_shards(table: Oid) -> Result<(), OrochiError> {
 }
 
 fn check_other_nodes() -> Result<(), OrochiError> {
-    let Some(nodes) = AllNodes::connect()?.filter(|_| !local_objects::are_ignored()) else { return Ok(()) };
     let is_dumped = [hosted::in_scope().is_some(), large_objects::cluster().is_some()];
-    let [jobs, objects] = is_dumped.map(|is_dumped| Some(if is_dumped { c"true" } else { c"false" }.into()));
-    let parameters = [Some(RESTORE_POINT_JOB.into()), jobs, objects];
+    let [jobs, objects] = is_dumped.map(|is_dumped| if is_dumped { c"true" } else { c"false" });
+    require_no_local_objects([RESTORE_POINT_JOB, jobs, objects, c""])
+}
+
+/// For a dump whose patterns have matched some schemas, given as a JSON array of names.
+pub fn check_schemas(schemas: &str) -> Result<(), OrochiError> {
+    require_no_local_objects([c"", c"true", c"true", &CString::new(schemas).unwrap_or_default()])
+}
+
+fn require_no_local_objects(parameters: [&CStr; 4]) -> Result<(), OrochiError> {
+    let Some(nodes) = AllNodes::connect()?.filter(|_| !local_objects::are_ignored()) else { return Ok(()) };
+    let parameters = parameters.map(|parameter| Some(parameter.into()));
     nodes.others().try_for_each(|link| match ask(link, local_objects::QUERY, &parameters)?.pop() {
         None => Ok(()),
         Some(names) => Err(unsupported(

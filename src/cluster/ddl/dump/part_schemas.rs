@@ -33,6 +33,13 @@ fn array(schemas: &[Oid]) -> String {
     format!("'{{{}}}'::oid[]", numbers.join(","))
 }
 
+/// Their names as a JSON array; `None` if there are none.
+pub fn matched_names() -> Option<String> {
+    let matched = Some(matched()).filter(|matched| !matched.is_empty())?;
+    let query = format!("SELECT json_agg(nspname)::text FROM pg_namespace WHERE oid = ANY ({})", array(&matched));
+    server::with_system_names(|| spi::one(&query, &[]))
+}
+
 /// The rows of [`CHOICES`] that need a twin; `None` without patterns or choices.
 fn with_twins() -> Option<String> {
     let matched = matched();

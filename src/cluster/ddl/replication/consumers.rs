@@ -4,9 +4,11 @@
 //! the old stream have confirmed all changes. Otherwise they would miss changes, or apply them out of order.
 
 use crate::cluster::metadata::map::{ClusterMap, NodeId};
-use crate::cluster::metadata::settings;
+use crate::cluster::metadata::{settings, stream};
+use crate::pg::catalog::relations::sql_name;
 use crate::pg::error::OrochiError;
 use crate::pg::memory::ScratchContext;
+use crate::pg::pg_sys::Oid;
 use crate::pg::server::replication::{self, Lsn};
 use crate::pg::server::{self, process};
 use pgrx::{PgSqlErrorCode, pg_extern};
@@ -89,6 +91,40 @@ pub fn check_route(map: &ClusterMap, source: NodeId, target: NodeId) -> Result<(
         );
         let hint = "Subscribe to every node, or list unrelated slots in orochi.ignored_slots.";
         return Err(refusal(PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE, detail, hint));
+    }
+    Ok(())
+}
+
+/// For the initial copy of this node's rows of a table: fails unless its consumer can get the others too.
+///
+/// The subscriptions to the nodes are created one after another, so it waits for up to `orochi.consumer_timeout`.
+pub fn require_on_all_streams(map: &ClusterMap, table: Oid) -> Result<(), OrochiError> {
+    let lasting = |node| slots(map, node).map(|all| Vec::from_iter(all.into_iter().filter(|slot| !slot.is_copying)));
+    let own = lasting(map.me)?;
+    let deadline = Instant::now() + settings::consumer_timeout();
+    for node in stream::nodes_of(map, table).into_iter().filter(|node| *node != map.me) {
+        loop {
+            let _scratch = ScratchContext::enter();
+            let other = lasting(node)?;
+            if other.len() >= own.len().max(1) {
+                break;
+            }
+            if own.is_empty() || Instant::now() > deadline {
+                return Err(OrochiError::OperationFailed {
+                    what: format!("cannot copy only the rows of table {} that node {} publishes", sql_name(table), map.me),
+                    sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    detail: format!(
+                        "Each consumer needs a logical replication slot on every node, but this node has {} and node {node} has {}.",
+                        list(&own),
+                        list(&other)
+                    ),
+                    hint: Some(
+                        "Subscribe to every node, or list unrelated slots in orochi.ignored_slots. For one node's rows, connect with orochi.read_scope = node.",
+                    ),
+                });
+            }
+            process::wait(10 * POLL_INTERVAL);
+        }
     }
     Ok(())
 }

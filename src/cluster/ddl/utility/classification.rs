@@ -5,7 +5,7 @@
 use crate::pg::catalog::label;
 use crate::pg::node::parse_tree::Utility;
 use crate::pg::node::{NodeRef, Ref, c_string, child, nodes, object_names};
-use crate::pg::pg_sys::{NodeTag, ObjectType};
+use crate::pg::pg_sys::{NodeTag, ObjectType, SecLabelStmt};
 use crate::pg::server::database;
 use crate::workers::EXTENSION;
 use std::ffi::CStr;
@@ -125,6 +125,7 @@ pub fn of(statement: NodeRef) -> Scope {
     let kind = match rule(statement.tag()) {
         Rule::Always(_) if changes_own_extension(statement) => return Scope::Node,
         Rule::Always(_) if distributes_function(statement) => return Scope::Cluster,
+        Rule::Always(_) if labels_shared_object(statement) => return Scope::Repeatable,
         Rule::Always(scope) => return scope,
         Rule::Of(kind) => kind,
         Rule::OfNamedKind => match object_names::kind(statement) {
@@ -149,6 +150,21 @@ fn distributes_function(statement: NodeRef) -> bool {
     matches!(statement.utility(), Utility::SecurityLabel(new) if c_string!(new.provider) == Some(label::FUNCTION))
 }
 
+/// Whether Orochi sets a provider's labels on each node by itself.
+pub fn is_managed_label(new: Ref<SecLabelStmt>) -> bool {
+    c_string!(new.provider).is_some_and(|provider| provider.to_bytes().starts_with(b"orochi") && provider != label::ENUM)
+}
+
+/// Whether a statement sets a security label on an object of all nodes, other than a relation.
+fn labels_shared_object(statement: NodeRef) -> bool {
+    let Utility::SecurityLabel(new) = statement.utility() else { return false };
+    let is_shared = match new.objtype {
+        ObjectType::OBJECT_DATABASE => names_this_database(statement),
+        kind => matches!(of_kind(kind), Scope::Cluster | Scope::Repeatable),
+    };
+    is_shared && !is_managed_label(new)
+}
+
 /// A rolling upgrade updates Orochi node by node.
 fn changes_own_extension(statement: NodeRef) -> bool {
     match statement.utility() {
@@ -166,6 +182,7 @@ fn names_this_database(statement: NodeRef) -> bool {
         Utility::Grant(grant) => nodes!(grant.objects).iter().filter_map(NodeRef::owned_string).collect(),
         Utility::AlterOwner(alter) => Vec::from_iter(child!(alter.object).and_then(NodeRef::owned_string)),
         Utility::Comment(comment) => Vec::from_iter(child!(comment.object).and_then(NodeRef::owned_string)),
+        Utility::SecurityLabel(new) => Vec::from_iter(child!(new.object).and_then(NodeRef::owned_string)),
         _ => Vec::new(),
     };
     database::name(database::current())

@@ -4,6 +4,7 @@
 //! - [`adapt`], [`added_columns`], [`generated_names`], [`alter_type`]: make a statement have the same effect on each node.
 //! - [`alter_table`], [`alter_index`], [`drop_index`], [`foreign_keys`], [`identity_columns`], [`only`], [`storage`]: DDL that partitioned tables handle differently.
 //! - [`database`], [`local_use`]: refuse DDL that would expose one node's part of a table.
+//! - [`other_nodes`], [`tablespaces`]: refuse local DDL that conflicts with what other servers have.
 
 pub mod adapt;
 pub(super) mod added_columns;
@@ -24,8 +25,10 @@ pub(in crate::cluster) mod maintenance;
 pub(in crate::cluster) mod named;
 mod objects;
 pub mod only;
+mod other_nodes;
 pub mod repeated;
 pub(super) mod shared_object;
 pub mod statements;
 pub mod storage;
+mod tablespaces;
 pub(super) mod views;

@@ -71,7 +71,10 @@ impl Named {
             Utility::CreateStatistics(create) => each(nodes!(create.relations)).for_each(add),
             Utility::Grant(grant) if grant.names_relations() => each(nodes!(grant.objects)).for_each(add),
             Utility::Comment(comment) => add(relation_of(comment.objtype, child!(comment.object))),
-            Utility::SecurityLabel(label) if [OBJECT_TABLE, OBJECT_MATVIEW, OBJECT_COLUMN].contains(&label.objtype) => {
+            Utility::SecurityLabel(label)
+                if [OBJECT_TABLE, OBJECT_MATVIEW, OBJECT_COLUMN].contains(&label.objtype)
+                    || !super::classification::is_managed_label(label) =>
+            {
                 add(relation_of(label.objtype, child!(label.object)))
             }
             _ => {}

@@ -101,6 +101,7 @@ pub extern "C-unwind" fn before(statement: UtilityPlan, origin: Origin) -> *mut 
         return pending(None, Vec::new());
     }
     database::check(node).and_then(|()| local_use::check(node)).or_raise();
+    super::other_nodes::check(node).and_then(|()| super::tablespaces::check(node)).or_raise();
     let named = Named::by(node);
     match node.utility() {
         Utility::Lock(_) => Ok(()),

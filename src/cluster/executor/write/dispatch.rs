@@ -104,6 +104,7 @@ impl Dispatcher<'_> {
         tasks.iter().try_for_each(|task| unseen::write(self.target.table.oid(), task.node))?;
         if tasks.iter().any(|task| task.node != self.target.map.me) {
             cascade::check_remote_write(self.target.table.oid())?;
+            super::temporary_tables::check(self.target.table)?;
         }
         let check_as = CheckAs { target: self.owner.unwrap_or_default(), ..CheckAs::default() };
         let count = if self.scope.runs_user_code.get() {

@@ -22,6 +22,7 @@ mod row_store;
 mod scope;
 pub(in crate::cluster) mod target;
 pub(in crate::cluster) mod transition;
+mod temporary_tables;
 pub(in crate::cluster) mod tree;
 mod triggers;
 pub(in crate::cluster) mod views;

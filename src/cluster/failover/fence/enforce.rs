@@ -1,6 +1,7 @@
 //! Where the fence is checked: at login, when a statement starts, and before a commit.
 
 use super::{IS_ADMITTED, MESSAGE, Mode, check, closure, explain, is_closed, sessions};
+use crate::monitor::other_backups;
 use crate::pg::catalog::{self, Catalog, lookup};
 use crate::pg::compat::workers::Port;
 use crate::pg::error::OrRaise;
@@ -42,9 +43,10 @@ unsafe extern "C-unwind" fn after_authentication(port: *const Port, status: c_in
         if let Some(Some(previous)) = PREVIOUS.get() {
             previous(port, status);
         }
-        if status == 0 && !backend::is_wal_sender() {
-            check_login(port);
+        if status != 0 {
+            return;
         }
+        if backend::is_wal_sender() { other_backups::after_login(port) } else { check_login(port) }
     }
 }
 

@@ -46,7 +46,7 @@ pub fn are_ignored() -> bool {
 fn list(node: NodeId, omits_movable: bool) -> Result<Option<String>, OrochiError> {
     let Some(map) = map::current()?.filter(|_| !are_ignored()) else { return Ok(None) };
     let omits_large_objects = crate::cluster::session::large_objects::cluster().is_some().to_string();
-    let arguments = ["", if omits_movable { "true" } else { "false" }, &omits_large_objects];
+    let arguments = ["", if omits_movable { "true" } else { "false" }, &omits_large_objects, ""];
     let ask = |node| {
         let (session, deadline) = (connect_to_node(node).ok()?, Instant::now() + RPC_TIMEOUT);
         if map.cluster_version >= Version::V2 {

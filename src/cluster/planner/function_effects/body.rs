@@ -76,6 +76,26 @@ impl Body {
         found
     }
 
+    /// The names by which it may find a temporary relation: in its statements, or in a string, as with `to_regclass`.
+    pub fn possible_relation_names(&self) -> BTreeSet<CString> {
+        let mut found = self.hints.clone();
+        for mention in &self.mentions {
+            match mention {
+                Mention::Relation(name) | Mention::Target(name)
+                    if name.schema.as_deref().is_none_or(|schema| schema == c"pg_temp") =>
+                {
+                    found.insert(name.name.clone());
+                }
+                _ => {}
+            }
+        }
+        let looks_up = |name: &CString| ["pg_", "to_reg", "regclass", "information_schema"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix));
+        if self.names().iter().any(looks_up) {
+            found.extend(words_in_literals(&self.mentions));
+        }
+        found
+    }
+
     /// All its identifiers and hints.
     pub fn names(&self) -> BTreeSet<CString> {
         let mut found = self.hints.clone();

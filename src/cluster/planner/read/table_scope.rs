@@ -5,6 +5,7 @@
 
 use crate::clients::postgres;
 use crate::cluster::ddl::dump;
+use crate::cluster::ddl::replication::consumers;
 use crate::cluster::ddl::utility::alter_table;
 use crate::cluster::metadata::definition::{self, Distribution};
 use crate::cluster::metadata::map::ClusterMap;
@@ -85,6 +86,9 @@ fn restrict_to_stream(query: Ref<Query>, text: Option<&CStr>) {
         text.is_some_and(server::is_client_statement) && !participant::is_active() && !dump::has_begun();
     if !query.is_select() || !is_from_client || is_local(entry) || Distribution::of(entry.relid).is_none() {
         return;
+    }
+    if let Some(map) = stream::cluster().filter(|_| !stream::is_confirmed()) {
+        consumers::require_on_all_streams(&map, entry.relid).or_raise();
     }
     stream::warn_unless_requested(entry.relid);
     rename(entry, part::HERE);

@@ -1,6 +1,7 @@
 //! Locks do not survive a restart, failover or change of the lock node. Their holders are terminated, and new grants wait until that has happened.
 //!
-//! A holder ends when its side link breaks, when its node's map names another grantor, or when the lock node has been fenced for a while.
+//! A holder ends when its side link breaks, when its node's map names another grantor, when the lock node has been fenced for a while,
+//! or when its node is cut off from the majority that could replace the lock node.
 
 use super::timeout;
 use crate::cluster::failover::fence;
@@ -13,7 +14,7 @@ use pgrx::PgSqlErrorCode;
 use serde::{Deserialize, Serialize};
 use std::cell::Cell;
 use std::path::Path;
-use std::sync::atomic::{AtomicI32, AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 /// Longer than any holder takes to notice its loss.
@@ -68,6 +69,7 @@ pub struct Shared {
     grants_from: AtomicU64,
     /// 0 while the fence is open.
     fenced_since: AtomicU64,
+    lacks_majority: AtomicBool,
     /// No later slot has ever been used.
     used: AtomicUsize,
     holders: [Holder; SLOTS],
@@ -76,8 +78,8 @@ pub struct Shared {
 impl Default for Shared {
     fn default() -> Self {
         let observed = AtomicU64::new(if Path::new(map::FILE).exists() { 0 } else { NEW_CLUSTER });
-        let (grants_from, fenced_since, used) = Default::default();
-        Self { observed, grants_from, fenced_since, used, holders: std::array::from_fn(|_| Holder::default()) }
+        let (grants_from, fenced_since, lacks_majority, used) = Default::default();
+        Self { observed, grants_from, fenced_since, lacks_majority, used, holders: std::array::from_fn(|_| Holder::default()) }
     }
 }
 
@@ -139,6 +141,11 @@ pub fn await_grants(map: &ClusterMap) -> Result<(), OrochiError> {
     fence::check()
 }
 
+/// For the Raft worker.
+pub fn set_lacks_majority(lacks_majority: bool) {
+    AREA.get().inspect(|shared| shared.lacks_majority.store(lacks_majority, SeqCst));
+}
+
 /// Terminates the processes whose locks are no longer valid. For background workers.
 pub fn supervise(map: &ClusterMap) {
     let Some(shared) = AREA.get() else { return };
@@ -152,15 +159,20 @@ pub fn supervise(map: &ClusterMap) {
         shared.fenced_since.store(0, SeqCst);
         0
     };
-    let is_fenced = Grantor::of(map).node == map.me && fenced_for > FENCED_LIMIT.as_millis() as u64;
+    let lock_node = Grantor::of(map).node;
+    let may_be_replaced = if lock_node == map.me {
+        fenced_for > FENCED_LIMIT.as_millis() as u64
+    } else {
+        shared.lacks_majority.load(SeqCst) && fence::has_standby(lock_node)
+    };
     for holder in &shared.holders[..shared.used.load(SeqCst)] {
         let (pid, grantor) = (holder.pid.load(SeqCst), holder.grantor.load(SeqCst));
         // The holder may have read a newer map than the caller.
         let is_replaced = || matches!(map::of_server(), Ok(Some(map)) if Grantor::of(&map).packed() != grantor);
-        if grantor != 0 && (is_fenced || is_replaced()) && holder.pid.load(SeqCst) == pid && process::terminate(pid) {
+        if grantor != 0 && (may_be_replaced || is_replaced()) && holder.pid.load(SeqCst) == pid && process::terminate(pid) {
             holder.grantor.store(0, SeqCst);
             pgrx::log!(
-                "terminating process {pid}, because the node that granted its advisory locks is fenced or has been replaced"
+                "terminating process {pid}, because the node that granted its advisory locks is fenced or may have been replaced"
             );
         }
     }

@@ -123,7 +123,10 @@ fn node_of_session(map: &ClusterMap, kind: Kind) -> Option<NodeId> {
     earlier.or_else(|| {
         let (found, client) = (id_tables::get(), participant::nodes().map_or(map.me, |[coordinator, _]| coordinator));
         let nodes = Vec::from_iter(found.tables.iter().map(|table| id_tables::node(map, *table)));
-        let Some(&first) = nodes.iter().min() else { return Some(client) };
+        let Some(&first) = nodes.iter().min() else {
+            // The client may store the ID in any column, so all sessions get theirs from one node.
+            return map.nodes.iter().map(|node| node.id).min();
+        };
         if kind == Kind::Snapshot {
             return nodes.iter().all(|node| *node == first).then_some(first);
         }

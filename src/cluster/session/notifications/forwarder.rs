@@ -33,9 +33,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const READ: &str =
     "SELECT id, notifications FROM orochi_internal.notification_outbox WHERE node = $1 ORDER BY id LIMIT $2";
 const DELETE: &str = "DELETE FROM orochi_internal.notification_outbox WHERE node = $1 AND id = ANY ($2)";
-/// Bounds the backlog of an unreachable node.
-const EXPIRE: &str = "WITH old AS (DELETE FROM orochi_internal.notification_outbox WHERE node = $1 AND created_at < now() - interval '10 minutes' RETURNING id)
-    SELECT count(*) FROM old";
+/// Whether the outbox is as large as PostgreSQL's own queue may get. Before version 17, that limit is fixed.
+const IS_FULL: &str = "SELECT pg_catalog.pg_total_relation_size('orochi_internal.notification_outbox')
+    >= 8192 * coalesce(pg_catalog.current_setting('max_notify_queue_pages', true)::int8, 1048576)";
 const FORGET_REMOVED: &str =
     "WITH receipts AS (DELETE FROM orochi_internal.notification_receipt WHERE node <> ALL ($1))
     DELETE FROM orochi_internal.notification_outbox WHERE node <> ALL ($1)";
@@ -47,13 +47,14 @@ pub struct Forwarder {
     /// By the workers' clock.
     next_start: AtomicI64,
     lacks_slot: AtomicBool,
+    is_full: AtomicBool,
     last_id: AtomicI64,
 }
 
 impl Default for Forwarder {
     fn default() -> Self {
-        let (pid, next_start, lacks_slot, last_id) = Default::default();
-        Self { pid, is_due: Path::new(map::FILE).exists().into(), next_start, lacks_slot, last_id }
+        let (pid, next_start, lacks_slot, is_full, last_id) = Default::default();
+        Self { pid, is_due: Path::new(map::FILE).exists().into(), next_start, lacks_slot, is_full, last_id }
     }
 }
 
@@ -66,6 +67,19 @@ pub fn next_id() -> i64 {
     AREA.get().map_or(position, |shared| {
         shared.last_id.fetch_max(position, SeqCst);
         shared.last_id.fetch_add(1, SeqCst)
+    })
+}
+
+/// Fails if the outbox takes no more rows.
+pub fn require_space() -> Result<(), OrochiError> {
+    if !AREA.get().is_some_and(|shared| shared.is_full.load(SeqCst)) {
+        return Ok(());
+    }
+    Err(OrochiError::OperationFailed {
+        what: "too many notifications are waiting for an unreachable node".into(),
+        sqlstate: pgrx::PgSqlErrorCode::ERRCODE_PROGRAM_LIMIT_EXCEEDED,
+        detail: "They are kept until it returns, because its listeners may still be connected.".into(),
+        hint: Some("Repair or remove the node. Check orochi.cluster_health()."),
     })
 }
 
@@ -132,6 +146,7 @@ pub extern "C-unwind" fn orochi_notifier_main(argument: Datum) {
         }
         process::wait_or_exit(if state.retry_at.is_empty() { IDLE_TIME } else { RETRY_INTERVAL }, 0);
     }
+    shared.is_full.store(false, SeqCst);
     shared.pid.store(0, SeqCst);
 }
 
@@ -184,14 +199,18 @@ impl State {
                     if self.retry_at.insert(node, Instant::now() + RETRY_INTERVAL + 3 * began.elapsed()).is_none() {
                         pgrx::log!("could not forward notifications to node {node}: {}", failure.message);
                     }
-                    let expire = || spi::execute_one::<i64>(EXPIRE, &[node.cast_signed().into()]);
-                    if let Ok(Some(rows @ 1..)) = memory.guarded(|| server::transaction(expire)) {
-                        pgrx::warning!("dropped {rows} undeliverable sets of notifications for node {node}");
-                    }
                 }
             }
         }
+        self.limit_backlog(memory);
         has_more
+    }
+
+    /// Stops senders while the notifications for unreachable nodes take too much space.
+    fn limit_backlog(&self, memory: &WorkMemory) {
+        let measure = || server::transaction(|| server::with_system_names(|| spi::one(IS_FULL, &[])));
+        let is_full = !self.retry_at.is_empty() && matches!(memory.guarded(measure), Ok(Some(true)));
+        AREA.get().inspect(|shared| shared.is_full.store(is_full, SeqCst));
     }
 }
 

@@ -3,7 +3,7 @@
 //! They are also counted on a standalone server, whose listeners stay connected when it becomes a cluster.
 
 use super::channels::{BUCKETS, Channels};
-use crate::cluster::metadata::map::{ClusterMap, NodeId};
+use crate::cluster::metadata::map::{ClusterMap, Node, NodeId};
 use crate::cluster::metadata::settings::Scope;
 use crate::cluster::session::{self, Request};
 use crate::cluster::transport::{failover, side};
@@ -12,13 +12,17 @@ use crate::pg::memory::exhaustion;
 use crate::pg::server::shmem::Area;
 use crate::pg::server::{self, process};
 use crate::pg::transaction::callbacks::{self, Event};
-use pgrx::{PgSqlErrorCode, pg_guard};
+use pgrx::pg_guard;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Once;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::time::Duration;
 
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// In a bucket's count: all other nodes have been told since it was last zero.
 const ANNOUNCED: u32 = 1 << 31;
 
@@ -101,22 +105,24 @@ pub fn listen(channel: String) -> Result<(), OrochiError> {
     let mut is_complete = true;
     for node in map.others() {
         match failover::without_waiting(|| announce(&map, node.id, Channels::of([bucket]))) {
-            Err(error) if failover::is_unavailable(&error) => {
+            // A server that starts or is promoted forwards all channels.
+            Err(error) if failover::is_unavailable(&error) && is_stopped(node) => {
                 is_complete = false;
                 request_announcement();
-                OrochiError::OperationFailed {
-                    what: error.to_string(),
-                    sqlstate: PgSqlErrorCode::ERRCODE_WARNING,
-                    detail: "Notifications that commit there may be missed until it is reachable again.".into(),
-                    hint: None,
-                }
-                .warn();
             }
             outcome => outcome?,
         }
     }
     shared.counts[bucket].fetch_or(if is_complete { ANNOUNCED } else { 0 }, SeqCst);
     Ok(())
+}
+
+/// Whether a node's machine says that its server is not running. An unreachable one may still commit notifications.
+fn is_stopped(node: &Node) -> bool {
+    let is_refused = |address| {
+        TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+    };
+    (node.host.as_str(), node.port).to_socket_addrs().is_ok_and(|mut addresses| addresses.all(is_refused))
 }
 
 /// After UNLISTEN or DISCARD ALL.

@@ -86,6 +86,7 @@ pub fn write() -> Result<(), OrochiError> {
         let wanted: Vec<&Notification> =
             new.iter().map(|it| &**it).filter(|(channel, _)| channels.contains(Channels::bucket(channel))).collect();
         for chunk in wanted.chunks(NOTIFICATIONS_PER_ROW) {
+            forwarder::require_space()?;
             insert(node.id, &serde_json::to_string(chunk).unwrap_or_default())?;
             PENDING.with_borrow_mut(|pending| pending.has_rows = true);
         }
