@@ -60,7 +60,7 @@ pub extern "C-unwind" fn _PG_init() {
     execution::init();
     partitioning::parts::init();
     hypertable::init();
-    approx::hashing::enums::register();
+    functions::enum_renames::register();
     jobs::init();
     pipelines::init();
     mirror::init();

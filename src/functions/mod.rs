@@ -3,6 +3,7 @@
 pub mod bucket_pruning;
 mod buckets;
 mod clocks;
+pub mod enum_renames;
 mod first_last;
 mod first_last_state;
 pub mod gapfill;

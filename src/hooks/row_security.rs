@@ -20,18 +20,32 @@ pub unsafe extern "C-unwind" fn restrictive(command: CmdType::Type, relation: Re
 
 /// # Safety
 /// `relation` must be open, and `next` the hook's predecessor.
-unsafe fn collect(next: row_security_policy_hook_type, command: CmdType::Type, relation: Relation, are_permissive: bool) -> *mut List {
+unsafe fn collect(
+    next: row_security_policy_hook_type,
+    command: CmdType::Type,
+    relation: Relation,
+    are_permissive: bool,
+) -> *mut List {
     // SAFETY: the predecessor gets the hook's arguments, and returns null or a list of policies. This frame owns nothing.
     unsafe {
         let found = next.map_or(std::ptr::null_mut(), |next| next(command, relation));
-        if Rel::new(relation).is_partition() { add_policies_of_table(found, command, relation, are_permissive) } else { found }
+        if Rel::new(relation).is_partition() {
+            add_policies_of_table(found, command, relation, are_permissive)
+        } else {
+            found
+        }
     }
 }
 
 /// # Safety
 /// `relation` must be open, and `found` null or a list of policies.
 #[pg_guard]
-unsafe extern "C-unwind" fn add_policies_of_table(found: *mut List, command: CmdType::Type, relation: Relation, are_permissive: bool) -> *mut List {
+unsafe extern "C-unwind" fn add_policies_of_table(
+    found: *mut List,
+    command: CmdType::Type,
+    relation: Relation,
+    are_permissive: bool,
+) -> *mut List {
     // SAFETY: both are guaranteed by the caller.
     unsafe {
         let part = Rel::new(relation);

@@ -2,7 +2,7 @@
 
 use crate::monitor::health::{HealthRow, Status, query, report};
 use crate::pg::OidExt;
-use crate::pg::catalog::{lookup, BuiltinType, Function};
+use crate::pg::catalog::{BuiltinType, Function, lookup};
 
 /// `orochi.job_runs` shows the message only to the job's owner.
 const FAILED: &str = "SELECT format('job %s (%s)', job_id, proc),

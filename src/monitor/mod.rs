@@ -6,8 +6,8 @@ pub mod counters;
 pub mod health;
 pub mod json_query;
 pub mod metrics;
-pub mod prometheus;
 pub mod other_backups;
+pub mod prometheus;
 pub mod read_failures;
 mod sql;
 

@@ -8,7 +8,9 @@ use super::parts;
 use crate::pg::catalog::{BuiltinType, RelKind, label, relations};
 use crate::pg::error::OrochiError;
 use crate::pg::node::system_column::SystemColumn;
-use crate::pg::node::{self, Command, NodeList, NodeRef, Ref, SubLinkKind, View, child, construct, copy_with, field, make, nodes, set};
+use crate::pg::node::{
+    self, Command, NodeList, NodeRef, Ref, SubLinkKind, View, child, construct, copy_with, field, make, nodes, set,
+};
 use crate::pg::partition::{self, HashKey};
 use crate::pg::pg_sys::{self, AttrNumber, Oid, Query, RangeTblEntry, SubLink, Var};
 use crate::pg::{LockMode, OpenRel};
@@ -173,7 +175,9 @@ impl Search {
                 node.for_each_child(|child| self.visit(child));
                 self.scope.pop();
             }
-            View::SubLink(link) if self.adapt_sublink(link) => child!(link.subselect).into_iter().for_each(|it| self.visit(it)),
+            View::SubLink(link) if self.adapt_sublink(link) => {
+                child!(link.subselect).into_iter().for_each(|it| self.visit(it))
+            }
             _ => {
                 node.for_each_child(|child| self.visit(child));
                 match node.view() {
@@ -250,8 +254,11 @@ impl Search {
         match operands.map(|operand| self.position(operand)) {
             [None, None] => {}
             [Some(left), Some(right)] if is_equality && self.can_compare_parts(&left, &right) => {
-                let (operator, connect): (_, fn([NodeRef; 2]) -> NodeRef) =
-                    if comparison.opno == TID_EQUAL { (OID_EQUAL, construct::and) } else { (OID_UNEQUAL, construct::or) };
+                let (operator, connect): (_, fn([NodeRef; 2]) -> NodeRef) = if comparison.opno == TID_EQUAL {
+                    (OID_EQUAL, construct::and)
+                } else {
+                    (OID_UNEQUAL, construct::or)
+                };
                 let parts = node::comparison(operator, Oid::INVALID, [left.add_part(), right.add_part()]);
                 if let Some(both) = connect([comparison.shallow_copy().node(), parts]).cast::<pg_sys::BoolExpr>() {
                     // SAFETY: `comparison` is not used again, and the walk has finished with its children.
@@ -279,7 +286,8 @@ impl Search {
         }
         for column in operands.into_iter().filter_map(|operand| operand.without_implicit_casts().as_var()) {
             let level = self.scope.iter().rev().nth(column.varlevelsup as usize);
-            self.equated.extend(level.and_then(|query| query.entry(column.varno)).map(|entry| (entry, column.varattno)));
+            self.equated
+                .extend(level.and_then(|query| query.entry(column.varno)).map(|entry| (entry, column.varattno)));
         }
     }
 
@@ -287,7 +295,8 @@ impl Search {
         let open = OpenRel::table(entry.relid, LockMode::AccessShare);
         let table = open.rel();
         let is_time = |column: &AttrNumber| label::get(table.oid(), (*column).into(), label::HYPERTABLE).is_some();
-        let time = partition::range_column(table).or_else(|| (1..=table.descriptor().len() as AttrNumber).find(is_time));
+        let time =
+            partition::range_column(table).or_else(|| (1..=table.descriptor().len() as AttrNumber).find(is_time));
         let mut keys = time.into_iter().chain(HashKey::of(table).map(|key| key.column()));
         keys.all(|key| self.equated.iter().any(|(other, column)| other.node().is(entry.node()) && *column == key))
     }

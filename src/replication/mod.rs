@@ -3,6 +3,7 @@
 
 mod health;
 pub mod settings;
+mod standby;
 mod sys;
 
 use crate::cluster::metadata::stream;

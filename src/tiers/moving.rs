@@ -58,8 +58,11 @@ fn move_chunk_to_tier(chunk: RegClass, tier: &str) -> RegClass {
         operation.relation(chunk.0).details(json!({"tier": tier.name()}));
         // An explicit move may read frozen data.
         server::with_setting(c"orochi.read_frozen", Some(c"on"), || {
-            operation.effect =
-                tables_of(chunk.0, "move_chunk_to_tier").into_iter().map(|table| move_table(table, tier)).max().unwrap_or_default();
+            operation.effect = tables_of(chunk.0, "move_chunk_to_tier")
+                .into_iter()
+                .map(|table| move_table(table, tier))
+                .max()
+                .unwrap_or_default();
         });
     });
     chunk

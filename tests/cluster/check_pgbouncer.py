@@ -71,7 +71,7 @@ def test_one_server(server, database):
 
         ok(first, "CREATE TABLE readings (day date); SELECT orochi.create_hypertable('readings', 'day', INTERVAL '1 day')")
         ok(second, "INSERT INTO readings VALUES ('2025-01-01'), ('2025-01-02')")
-        assert ok(first, "SELECT count(*) FROM orochi.show_chunks('readings')") == [("2",)]
+        assert ok(first, "SELECT count(*) FROM orochi.show_local_chunks('readings')") == [("2",)]
 
         ok(first, "BEGIN; SET LOCAL orochi.enable_heap_scan = on; COMMIT")
         assert ok(second, "SHOW orochi.enable_heap_scan") == [("off",)]

@@ -74,7 +74,7 @@ def test_beside_a_plain_table(nodes, method, shards, days):
     """With one shard two nodes have none, and know the hypertable all the same."""
     make(nodes[1], method, shards, days)
     assert on_each(nodes, "SELECT hypertable, time_column, chunk_time_interval FROM orochi.hypertables") == [("m", "at", "1 day")] * 3
-    assert len(on_each(nodes, "SELECT orochi.show_chunks('m')")) == shards * days
+    assert len(on_each(nodes, "SELECT orochi.show_local_chunks('m')")) == shards * days
     rng = random.Random(settings.SEED)
     for number in range(settings.size(60, 2000)):
         sql = statement(rng)
@@ -85,7 +85,7 @@ def test_beside_a_plain_table(nodes, method, shards, days):
         for on, table in ((session, "m"), (nodes[1], "plain")):
             on.cursor().copy_expert(f"COPY {table} FROM STDIN", io.StringIO(text))
     assert [ok(session, ROWS.format("m")) for session in nodes] == [ok(nodes[1], ROWS.format("plain"))] * 3
-    assert set(on_each(nodes, "SELECT access_method FROM orochi.chunks")) == {(method,)}
+    assert set(on_each(nodes, "SELECT access_method FROM orochi.local_chunks")) == {(method,)}
     twice = [perform(session, f"INSERT INTO m VALUES (1, '2023-01-02 12:00+00', {number})").error[:2] for number, session in enumerate(nodes)]
     assert twice == [(errorcodes.UNIQUE_VIOLATION, "m_pkey")] * 3
 
@@ -132,9 +132,9 @@ def test_changes_reach_all_nodes(nodes):
     ok(nodes[2], "CREATE INDEX ON m (v); GRANT SELECT ON m TO PUBLIC")
     ok(nodes[0], f"INSERT INTO m SELECT d, {DAY.format('14 + d % 7')} FROM generate_series(1, 30) d")
     assert on_each(nodes, "SELECT time_column, chunks FROM orochi.hypertables") == [("moment", "4")] * 3
-    new = "SELECT orochi.columnar_options(chunk) FROM orochi.chunks WHERE access_method = 'columnar'"
+    new = "SELECT orochi.columnar_options(chunk) FROM orochi.local_chunks WHERE access_method = 'columnar'"
     assert on_each(nodes, new) == ok(nodes[0], "SELECT orochi.columnar_options('m')") * 6
-    chunks = "SELECT has_table_privilege('public', chunk, 'SELECT'), (SELECT count(*) FROM pg_index WHERE indrelid = chunk) FROM orochi.chunks"
+    chunks = "SELECT has_table_privilege('public', chunk, 'SELECT'), (SELECT count(*) FROM pg_index WHERE indrelid = chunk) FROM orochi.local_chunks"
     assert on_each(nodes, chunks) == [("t", "3")] * 12
     assert perform(nodes[1], f"INSERT INTO m VALUES (31, {DAY.format(40)})").error[0] == errorcodes.FOREIGN_KEY_VIOLATION
     assert perform(nodes[2], "DELETE FROM devices").error[0] == errorcodes.FOREIGN_KEY_VIOLATION
@@ -152,12 +152,12 @@ def test_old_chunks(nodes):
         ok(nodes[1], end)
         assert on_each(nodes, "SELECT count(*) FROM m") == [(str(left),)] * 3
     ok(nodes[2], "SELECT orochi.add_compression_policy('m', INTERVAL '1 month')")
-    process.wait_until(lambda: set(on_each(nodes, "SELECT access_method FROM orochi.chunks")) == {("columnar",)}, 120, "all chunks are compressed", 0.3)
+    process.wait_until(lambda: set(on_each(nodes, "SELECT access_method FROM orochi.local_chunks")) == {("columnar",)}, 120, "all chunks are compressed", 0.3)
     assert ok(nodes[1], ROWS.format("m")) == ok(nodes[0], ROWS.format(f"plain WHERE at >= {DAY.format(1)}"))
     assert perform(nodes[0], "SELECT orochi.add_compression_policy('m', INTERVAL '1 day')").error[0] == errorcodes.DUPLICATE_OBJECT
     ok(nodes[0], "SELECT orochi.remove_compression_policy('m'), orochi.add_retention_policy('m', INTERVAL '1 month')")
     assert on_each(nodes, "SELECT proc FROM orochi.jobs WHERE owner::text = 'meter'") == [("orochi.policy_retention",)] * 3
-    process.wait_until(lambda: not on_each(nodes, "SELECT 1 FROM orochi.chunks"), 120, "all chunks are dropped", 0.3)
+    process.wait_until(lambda: not on_each(nodes, "SELECT 1 FROM orochi.local_chunks"), 120, "all chunks are dropped", 0.3)
     assert on_each(nodes, "SELECT count(*) FROM m") == [("0",)] * 3
 
 
@@ -187,7 +187,7 @@ def test_a_server_alone(server, database):
         for table in ("m", "plain"):
             server.query(f"INSERT INTO {table} SELECT d, {DAY.format(9)}, d FROM generate_series(1, 30) d", database="restored")
         assert server.query(ROWS.format("m"), database="restored") == server.query(ROWS.format("plain"), database="restored")
-        assert server.query("SELECT access_method, count(*) FROM orochi.chunks GROUP BY 1", database="restored") == [("columnar", "18")]
+        assert server.query("SELECT access_method, count(*) FROM orochi.local_chunks GROUP BY 1", database="restored") == [("columnar", "18")]
     finally:
         server.query("DROP DATABASE restored WITH (FORCE)")
 
@@ -217,7 +217,7 @@ def test_kills_tiers_and_a_new_node(installation):
         before = cluster.query(ROWS.format("m"))
         cluster.query("SELECT orochi.set_tiering_policy('m', warm_threshold_days => 1, cold_threshold_days => 2)", node=2)
         # Statements that were cut off have left chunks without rows, which stay warm.
-        warm = "SELECT 1 FROM orochi.tier_status('m') WHERE tier = 'hot' OR stripes > cold_stripes OR moved_at IS NULL"
+        warm = "SELECT 1 FROM orochi.local_shards('m') s, orochi.tier_status(s) WHERE tier = 'hot' OR stripes > cold_stripes OR moved_at IS NULL"
         process.wait_until(lambda: not any(server.query(warm) for server in cluster.servers), settings.size(120, 600), "all chunks are cold", 0.5)
         late = Cluster(installation, size=1, config=store.settings())
         cluster.servers += late.servers

@@ -10,7 +10,7 @@ from harness import process
 from harness.session import ok, perform, perform_within
 
 NODES = (1, 2, 3)
-INDEXES = "SELECT count(*), count(*) FILTER (WHERE indisvalid) FROM pg_index JOIN pg_class c ON c.oid = indrelid WHERE relnamespace = 'kept'::regnamespace"
+INDEXES = "SELECT count(*), count(*) FILTER (WHERE indisvalid) FROM pg_index JOIN pg_class c ON c.oid = indrelid WHERE relnamespace::regnamespace::text IN ('kept', '_kept_parts')"
 
 
 @pytest.fixture(name="node")
@@ -102,7 +102,7 @@ def test_index_of_a_hypertable(server, database):
     session, old = server.connect(database), server.connect(database)
     ok(session, "CREATE TABLE h (at int NOT NULL, v int); SELECT orochi.create_hypertable('h', 'at', 100)")
     ok(session, "INSERT INTO h SELECT i, i % 7 FROM generate_series(0, 399) i")
-    ok(session, "SELECT orochi.compress_chunk(c) FROM orochi.show_chunks('h') c LIMIT 2")
+    ok(session, "SELECT orochi.compress_chunk(c) FROM orochi.show_local_chunks('h') c LIMIT 2")
     ok(old, "SET ROLE pg_read_all_data")
     assert perform(old, "CREATE INDEX CONCURRENTLY ON h (v)").error[0] == "42501"
     ok(old, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
@@ -127,7 +127,7 @@ def test_maintenance_reaches_all_nodes(cluster, node):
     ok(node, "BEGIN; ALTER TABLE t ADD late int; ANALYZE t; COMMIT")
     assert on_each(cluster, analyzed) == [("V k late",)] * 3
     ok(node, "CREATE INDEX ON t (k); CREATE INDEX ON r (k); CREATE TABLE own (k int)")
-    files = "SELECT relname, relfilenode FROM pg_class WHERE relnamespace = 'kept'::regnamespace AND relname ~ '^[tr]'"
+    files = "SELECT relname, relfilenode FROM pg_class WHERE relnamespace::regnamespace::text IN ('kept', '_kept_parts') AND relname ~ '^[tr]'"
     for statement, renewed in (("VACUUM (FULL true) t, own", 4), ("VACUUM FULL", 6), ("REINDEX TABLE CONCURRENTLY t", 2), ("REINDEX INDEX r_k_idx", 1)):
         before = [set(cluster.query(files, node=number)) for number in NODES]
         ok(node, statement)

@@ -2,6 +2,7 @@
 
 import io
 import select
+import socket
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg2
@@ -9,7 +10,7 @@ import pytest
 
 from harness import process, settings
 from harness.cluster import Cluster
-from harness.machines import Machines
+from harness.machines import Machines, frozen
 from harness.session import ok, perform, perform_within
 
 pytestmark = pytest.mark.skipif(not settings.COLUMNAR, reason="about the extension")
@@ -414,7 +415,7 @@ def test_notifications_survive_a_crash_of_the_sender(own):
     own.servers[2].crash()
     ok(blocker, "COMMIT")
     late = own.connect(1)
-    assert perform(late, "LISTEN d").notices[0].startswith("WARNING:  could not reach node 3")
+    ok(late, "LISTEN d")
     own.servers[2].start()
     await_empty_outbox(own, 3)
     own.query("NOTIFY c, 'end'; NOTIFY d, 'end'", node=3)
@@ -458,6 +459,48 @@ def test_holder_ends_before_a_promoted_lock_node_grants(installation):
             ok(promoted, "LISTEN c")
             ok(other, "NOTIFY c, 'end'")
             assert heard(promoted) == []
+
+
+@pytest.mark.slow
+@pytest.mark.once
+def test_holder_ends_when_it_cannot_hear_of_a_failover(installation):
+    """The frozen lock node keeps its connections open, and the holder's node has no majority."""
+    with Machines(installation, config={"orochi.failback_delay": -1}) as machines:
+        machines.add_standbys()
+        second = machines.primaries[1]
+        holder = second.connect()
+        ok(holder, "SELECT pg_advisory_lock(1)")
+        pid = holder.get_backend_pid()
+        with frozen(*(server for server in machines.servers if server is not second)):
+            process.wait_until(lambda: not process.alive(pid), TIMEOUT, "the holder is terminated")
+
+
+@pytest.mark.slow
+def test_listen_needs_the_nodes_that_may_be_running(own):
+    listener = own.connect(1)
+    own.servers[2].stop()
+    with socket.create_server(("127.0.0.1", own.servers[2].port)):
+        assert sqlstate(listener, "LISTEN c") == "08006"
+    ok(listener, "LISTEN c")
+    own.servers[2].start()
+    own.query("NOTIFY c, 'end'", node=3)
+    assert heard(listener) == []
+
+
+@pytest.mark.slow
+def test_notifications_for_an_unreachable_node_are_never_dropped(own):
+    if own.servers[0].installation.major < 17:
+        pytest.skip("the size of the queue is fixed before PostgreSQL 17")
+    own.servers[0].configure({"max_notify_queue_pages": 64})
+    sender = own.servers[0].restart().connect()
+    own.servers[2].stop()
+    ok(sender, "NOTIFY c, 'first'")
+    ok(sender, "UPDATE orochi_internal.notification_outbox SET created_at = created_at - interval '1 day'")
+    flood = "SELECT pg_notify('c', md5(random()::text)) FROM generate_series(1, 5000)"
+    process.wait_until(lambda: sqlstate(sender, flood) == "54000", TIMEOUT, "the outbox is full", 0.2)
+    assert ok(sender, "SELECT count(*) FROM orochi_internal.notification_outbox WHERE node = 3 AND notifications ~ 'first'") == [("1",)]
+    own.servers[2].start()
+    process.wait_until(lambda: perform(sender, "NOTIFY c").error is None, TIMEOUT, "the outbox takes notifications again", 0.2)
 
 
 @pytest.mark.slow

@@ -261,7 +261,7 @@ def test_storage(pair, making):
     """The access method and storage parameters of a table are those of all that has its rows."""
     pair.make(making)
     stored = """SELECT DISTINCT amname::text, reloptions::text FROM pg_class c JOIN pg_am a ON a.oid = relam
-        WHERE relnamespace = 'books'::regnamespace AND relkind = 'r'"""
+        WHERE relnamespace::regnamespace::text IN ('books', '_books_parts') AND relkind = 'r'"""
     for node, change in enumerate(("SET (fillfactor = 70, autovacuum_enabled = off)", "RESET (fillfactor)", "SET (fillfactor = 5)",
                                    "SET ACCESS METHOD columnar", "SET ACCESS METHOD heap")):
         pair.both(f"ALTER TABLE t {change}", node)

@@ -447,7 +447,7 @@ def test_crashes(nodes, session):
     print("seed", settings.SEED)
     session.close()
     for server in nodes:
-        server.query("CREATE TABLE IF NOT EXISTS ledger (transfer text, nodes int)")
+        server.query("SET orochi.enable_ddl_propagation = off; CREATE TABLE IF NOT EXISTS ledger (transfer text, nodes int)")
         server.query("TRUNCATE ledger")
         server.query("ALTER TABLE account DROP CONSTRAINT IF EXISTS one")
         server.query("INSERT INTO account SELECT n, 1000000 FROM generate_series(0, 9) n")

@@ -34,7 +34,7 @@ def heartbeat(server, **fields):
 
 
 def test_new_clusters_are_current(cluster):
-    assert {server.scalar(sql) for server in cluster.servers for sql in (VERSION, FINALIZE)} == {"4"}
+    assert {server.scalar(sql) for server in cluster.servers for sql in (VERSION, FINALIZE)} == {"5"}
     first = cluster.servers[0]
     assert heartbeat(first, protocol={"min": 2, "max": 9})["Beat"]["protocol"] == {"min": 1, "max": 5}
     end = {"node": 1, "epoch": 0}
@@ -51,7 +51,7 @@ def test_finalizing_needs_every_member(installation, copies):
     primary, standby, witness, candidate = copies
     for server in (primary, witness, candidate):
         server.init().start().query("CREATE EXTENSION orochi")
-        assert server.scalar(FINALIZE) == "4"
+        assert server.scalar(FINALIZE) == "5"
         label_extension(server, "0.3.0")
     primary.query("SELECT orochi.add_witness('127.0.0.1', %s)", (witness.port,))
     create_standby(primary, standby).start()
@@ -78,9 +78,9 @@ def test_finalizing_needs_every_member(installation, copies):
     members = primary, standby, witness
     assert {server.scalar(VERSION) for server in members} == {"1"}
 
-    assert primary.scalar(FINALIZE) == "4"
+    assert primary.scalar(FINALIZE) == "5"
     witness.restart()
-    process.wait_until(lambda: {server.scalar(VERSION) for server in members} == {"4"}, 90, "all members have the version", 0.1)
+    process.wait_until(lambda: {server.scalar(VERSION) for server in members} == {"5"}, 90, "all members have the version", 0.1)
     assert witness.scalar("SELECT member FROM orochi.raft_node_status()") == "2"
     with closing(primary.connect()) as session:
         audit.await_events(session, [("finalize_upgrade",)], "action", "result = 'succeeded' AND details->>'from' = '1'")

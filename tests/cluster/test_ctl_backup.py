@@ -204,7 +204,7 @@ def test_life_of_a_cluster(network, store):
         for name, value in {"access_key": "ACCESS_KEY", "secret_key": S3_SECRET, "endpoint": f"https://{store.host}", "bucket": "chunks"}.items():
             sql(a, f"SELECT orochi.set_cluster_setting('orochi.s3_{name}', '{value}')")
         for machine in a, b, c:
-            sql(machine, "SELECT orochi.move_chunk_to_tier(chunk, 'cold') FROM orochi.show_chunks('history') chunk")
+            sql(machine, "SELECT orochi.move_chunk_to_tier(chunk, 'cold') FROM orochi.show_local_chunks('history') chunk")
 
         renew(d)
         run(d, deployment_guide("Adding a machine")[0] + " --memory 256MB --rebalance")

@@ -48,7 +48,7 @@ def location(server):
 
 
 def create_tablespace(server, directory):
-    server.psql(f"CREATE TABLESPACE ssd LOCATION '{directory}'; ALTER TABLE t SET TABLESPACE ssd; CHECKPOINT")
+    server.psql(f"SET orochi.enable_ddl_propagation = off; CREATE TABLESPACE ssd LOCATION '{directory}'; ALTER TABLE t SET TABLESPACE ssd; CHECKPOINT")
 
 
 def await_sync(primary, expected=True):

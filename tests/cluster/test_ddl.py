@@ -144,7 +144,7 @@ def test_sequences_when_nodes_join(installation):
 @each_kind
 def test_storage_parameters(pair, kind):
     stored = """SELECT DISTINCT c.reloptions, t.reloptions FROM pg_class c JOIN pg_class t ON t.oid = c.reltoastrelid
-        WHERE c.relnamespace = 'app'::regnamespace"""
+        WHERE c.relnamespace::regnamespace::text IN ('app', '_app_parts')"""
     pair.create("CREATE TABLE t (k int, v text) WITH (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.01, toast.autovacuum_enabled = off)", t=kind)
     pair.same(stored)
     pair.run("ALTER TABLE ONLY t ADD w int, SET (toast.vacuum_truncate = off), RESET (fillfactor)")
@@ -254,7 +254,7 @@ def test_altering_indexes(pair):
     assert pair.same("INSERT INTO t VALUES (2, 1)")[0] == "23505"
     for change in ("SET (fillfactor = 40, deduplicate_items = off)", "RESET (fillfactor)", "RESET (deduplicate_items)"):
         pair.run(f"ALTER INDEX b {change}")
-        pair.same("SELECT DISTINCT reloptions FROM pg_class WHERE relnamespace = 'app'::regnamespace AND relkind IN ('i', 'I')")
+        pair.same("SELECT DISTINCT reloptions FROM pg_class WHERE relnamespace::regnamespace::text IN ('app', '_app_parts') AND relkind IN ('i', 'I')")
 
 
 def test_exclusion_constraint(pair, installation):
@@ -291,7 +291,7 @@ def test_dump_of_a_single_server(server, database):
         SELECT orochi.{DISTRIBUTED.format('p')}, orochi.{DISTRIBUTED.format('t')};
         CREATE UNIQUE INDEX i ON p (k); ALTER INDEX i SET (fillfactor = 50); ALTER TABLE p ADD PRIMARY KEY USING INDEX i;
         ALTER TABLE ONLY t ADD FOREIGN KEY (k) REFERENCES p NOT VALID, ADD CHECK (k > 5) NOT VALID""")
-    queries = (CONSTRAINTS, "TABLE t ORDER BY k", "SELECT relname, reloptions FROM pg_class WHERE relnamespace = 'app'::regnamespace ORDER BY 1")
+    queries = (CONSTRAINTS, "TABLE t ORDER BY k", "SELECT relname, reloptions FROM pg_class WHERE relnamespace::regnamespace::text IN ('app', '_app_parts') ORDER BY 1")
     before = [ok(session, query) for query in queries]
     dump = server.run("pg_dump", "-n", "app", server.dsn(database)).stdout
     ok(session, "DROP SCHEMA app CASCADE")

@@ -272,7 +272,7 @@ def test_foreign_keys_between_partitioned_tables(pair):
 @sharded_or_not
 def test_populated_hypertable(pair, kind):
     first, shards = pair.nodes[0], 1 if kind == SINGLE else 4
-    chunks = "SELECT range_start, range_end, access_method FROM orochi.chunks"
+    chunks = "SELECT range_start, range_end, access_method FROM orochi.local_chunks"
     jobs = "SELECT proc, schedule_interval, scheduled, max_retries, config FROM orochi.jobs WHERE config ? 'hypertable' ORDER BY 1"
     pair.create("""CREATE TABLE p (k int PRIMARY KEY); INSERT INTO p SELECT generate_series(1, 20);
         CREATE TABLE m (gone int, k int REFERENCES p, at timestamptz, v text, PRIMARY KEY (k, at)); ALTER TABLE m DROP gone;
@@ -338,7 +338,7 @@ def test_unlogged_table_and_generated_names(pair, kind):
     assert "logged" in pair.nodes[0].notices[0]
     pair.create("ALTER TABLE t ADD PRIMARY KEY (k), ADD CHECK (k > 0)")
     assert [pair.same(f"INSERT INTO t VALUES ({k})")[-1] for k in (0, 1)] == ["t_k_check1", "t_pkey1"]
-    assert not any(ok(node, "SELECT FROM pg_class WHERE relpersistence = 'u' AND relnamespace = 'app'::regnamespace") for node in pair.nodes)
+    assert not any(ok(node, "SELECT FROM pg_class WHERE relpersistence = 'u' AND relnamespace::regnamespace::text IN ('app', '_app_parts')") for node in pair.nodes)
 
 
 @pytest.mark.slow
@@ -388,14 +388,14 @@ def test_growing(installation):
             CREATE ROLE clerk; GRANT ALL ON SCHEMA public TO clerk; SET ROLE clerk; CREATE TABLE m (k int, at date);
             SELECT orochi.create_hypertable('m', 'at'), orochi.set_tiering_policy('m', initial_start => '2200-01-01');
             INSERT INTO m SELECT generate_series(1, 500), '2020-01-01'""")
-        cluster.query("SELECT orochi.move_chunk_to_tier(c, 'cold') FROM orochi.show_chunks('m') c")
+        cluster.query("SELECT orochi.move_chunk_to_tier(c, 'cold') FROM orochi.show_local_chunks('m') c")
         queries = (CONTENTS, "TABLE bare", "SELECT * FROM m ORDER BY 1", "SELECT proc, owner, config FROM orochi.jobs WHERE config ? 'hypertable'")
         before = [cluster.query(query) for query in queries]
         cluster.servers += spare.servers
         cluster.query("SELECT orochi.add_node('127.0.0.1', %s)", (spare.start().servers[0].port,))
         cluster.query(f"DROP TABLE old; SET ROLE clerk; SELECT orochi.{DISTRIBUTED.format('m')}")
         assert [cluster.query(query, node=2) for query in queries] == before
-        assert [cluster.query("SELECT tier FROM orochi.tier_status('m')", node=node) for node in (1, 2)] == [[("warm",)] * 2] * 2
+        assert [cluster.query("SELECT tier FROM orochi.local_shards('m') s, orochi.tier_status(s)", node=node) for node in (1, 2)] == [[("warm",)] * 2] * 2
         cluster.query("SELECT orochi.move_shard('t', 0, 2)")
         assert cluster.query("SELECT node, state FROM orochi.shard_status('bare')") == [("2", "active")]
         assert [cluster.query(query) for query in queries] == before

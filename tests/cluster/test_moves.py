@@ -42,7 +42,7 @@ def store():
 
 @pytest.fixture(scope="module")
 def nodes(installation, store):
-    config = {**store.settings(), "orochi.object_keep_minutes": 0, "max_worker_processes": 16, "log_min_messages": "debug1"}
+    config = {**store.settings(), "orochi.object_keep_minutes": 0, "orochi.backup_keep_days": 0, "max_worker_processes": 16, "log_min_messages": "debug1"}
     found = Cluster(installation, scram=True, config=config)
     try:
         yield found.start()
@@ -101,7 +101,7 @@ def compare(nodes, session):
 
 
 def chunks(nodes):
-    query = "SELECT relname, tier, pg_get_expr(relpartbound, 0), reloptions FROM orochi.tier_status('t') JOIN pg_class ON oid = chunk"
+    query = "SELECT relname, tier, pg_get_expr(relpartbound, 0), reloptions FROM orochi.local_shards('t') s, orochi.tier_status(s) JOIN pg_class ON oid = chunk"
     return sorted(row for server in nodes.servers for row in server.query(query))
 
 
@@ -112,7 +112,7 @@ def test_chunks_keep_their_index_format(nodes, session, tier, index_format):
     ok(session, "SELECT orochi.create_distributed_table('t', 'k', 1); SELECT orochi.create_hypertable('t', 'at', 10000)")
     ok(session, "SELECT orochi.columnar_set_index_format('t', %s)", (index_format,))
     both(session, "INSERT INTO {t} SELECT i % 3, i, 0 FROM generate_series(1, 4000) i")
-    nodes.query(f"SELECT orochi.move_chunk_to_tier(c, '{tier}') FROM orochi.show_chunks('t') c", node=placement(nodes.servers[0], "t", 0))
+    nodes.query(f"SELECT orochi.move_chunk_to_tier(c, '{tier}') FROM orochi.show_local_chunks('t') c", node=placement(nodes.servers[0], "t", 0))
     with held_move(nodes, session):
         both(session, "UPDATE {t} SET n = 1 WHERE at % 90 = 0; DELETE FROM {t} WHERE at % 70 = 0")
     assert state(session) == ("done", None)
@@ -146,7 +146,7 @@ def test_changes_during_a_move(nodes, session, kind):
     both(session, FILL)
     source = placement(nodes.servers[0], "t", 0)
     if kind == "hypertable":
-        nodes.query("SELECT orochi.compress_chunk(c) FROM orochi.show_chunks('t', older_than => 100) c", node=source)
+        nodes.query("SELECT orochi.compress_chunk(c) FROM orochi.show_local_chunks('t', older_than => 100) c", node=source)
     # A lock on the relation that has the rows would keep the copy from starting.
     with held_move(nodes, session, source % 3 + 1 if kind == "single" else 1):
         ok(session, "SET session_replication_role = replica")
@@ -234,7 +234,7 @@ def test_cold_chunks_keep_their_tier(nodes, session, store, is_portable):
     create(session, KINDS["hypertable"])
     source = placement(nodes.servers[0], "t", 0)
     nodes.query("SELECT orochi.move_chunk_to_tier(c, CASE WHEN n % 2 = 0 THEN 'cold' ELSE 'frozen' END) "
-                "FROM orochi.show_chunks('t') WITH ORDINALITY s (c, n)", node=source)
+                "FROM orochi.show_local_chunks('t') WITH ORDINALITY s (c, n)", node=source)
     ok(session, "SET orochi.read_frozen = on")
     both(session, "UPDATE {t} SET n = 77 WHERE at % 11 = 0" if is_portable else "ALTER TABLE {t} ADD later int DEFAULT 5")
     assert "cold or frozen" in perform(session, "SELECT orochi.split_shards('t', 4)").detail
@@ -341,7 +341,7 @@ def test_drain_and_rebalance(nodes, session):
 def test_node_that_lacks_a_shard(nodes, session):
     create(session, KINDS["keyless"])
     ok(session, "PREPARE total AS SELECT count(*) FROM t; EXECUTE total")
-    nodes.query("SELECT orochi_internal.run_here('DROP TABLE t_shard_0', 'public')", node=placement(nodes.servers[0], "t", 0))
+    nodes.query("SELECT orochi_internal.run_here('DROP TABLE t_shard_0', '_public_parts')", node=placement(nodes.servers[0], "t", 0))
     for statement in ("EXECUTE total", "TABLE t", "DELETE FROM t"):
         assert perform(session, statement).error[0] == "55000"
 

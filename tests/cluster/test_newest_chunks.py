@@ -41,7 +41,7 @@ def test_against_a_plain_table(cluster):
     ok(session, f"PREPARE m AS {prepared.format('m')}; PREPARE plain AS {prepared.format('plain')}")
     for rows in range(1, 50, 6):
         assert ok(session, f"EXECUTE m(155, {rows})") == ok(session, f"EXECUTE plain(155, {rows})")
-    locked = "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND relation IN (SELECT orochi.show_chunks('m'))"
+    locked = "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND relation IN (SELECT orochi.show_local_chunks('m'))"
     assert ok(session, f"SELECT * FROM m {ORDER} LIMIT 20; {locked}") == [("1",)]
     ok(session, "DROP SCHEMA newest CASCADE")
     session.close()

@@ -52,7 +52,7 @@ HYPERTABLE = "create_hypertable('t', 'at', interval '1 year', migrate_data => tr
 CONVERSIONS = {
     "sharded": [DISTRIBUTE, UNDISTRIBUTE, DISTRIBUTE, HYPERTABLE],
     "whole": ["create_distributed_table('t', NULL)", REFERENCE, UNDISTRIBUTE],
-    "hypertable": [HYPERTABLE, *(f"{call} FROM show_chunks('t') c" for call in
+    "hypertable": [HYPERTABLE, *(f"{call} FROM show_local_chunks('t') c" for call in
                                  ("compress_chunk(c)", "decompress_chunk(c)", "move_chunk_to_tier(c, 'warm')")), DISTRIBUTE],
 }
 

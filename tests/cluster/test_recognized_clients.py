@@ -14,7 +14,7 @@ DEBEZIUM = "SET application_name = 'Debezium General'"
 
 @pytest.fixture(scope="module")
 def cluster(installation):
-    with Cluster(installation, size=2, config={"log_statement": "all"}) as started:
+    with Cluster(installation, size=2, config={"log_statement": "all", "wal_level": "logical"}) as started:
         started.start().query("""CREATE TABLE t (k int PRIMARY KEY); CREATE TABLE child (k int REFERENCES t ON DELETE CASCADE);
             SELECT orochi.create_distributed_table('t', 'k', 4), orochi.create_distributed_table('child', 'k', 4);
             INSERT INTO t SELECT generate_series(1, 100); INSERT INTO child TABLE t""")
@@ -51,6 +51,10 @@ def test_omitted_constraints_are_reported(session):
 def test_application_name_omits_no_rows_silently(cluster, session):
     ok(session, DEBEZIUM)
     assert len(ok(session, "TABLE child")) == 100
+    ok(session, "SET orochi.consumer_timeout = 100")
+    for node in (1, 2):
+        assert perform(session, "TABLE t").error[0] == "55000"
+        cluster.query("SELECT pg_create_logical_replication_slot('debezium', 'pgoutput')", node=node)
     own = perform(session, "TABLE t")
     assert "WARNING" in own.notices[0]
     with closing(cluster.connect(2, options={"orochi.read_scope": "node"})) as other:
@@ -62,6 +66,8 @@ def test_application_name_omits_no_rows_silently(cluster, session):
                           ("SET orochi.read_scope = node", 0), ("RESET orochi.read_scope", 1)]:
         ok(session, change)
         assert len(ok(session, lookup)) == count, change
+    for node in (1, 2):
+        cluster.query("SELECT pg_drop_replication_slot('debezium')", node=node)
 
 
 def test_trigger_of_a_cascade_reaches_all_nodes(session):

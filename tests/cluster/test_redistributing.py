@@ -116,7 +116,7 @@ def test_hypertable(pair, kind):
     pair.run("INSERT INTO t SELECT i % 5 + 2, date '2021-01-01' + i, 2 FROM generate_series(1, 20) i")
     ok(home, "SELECT orochi.undistribute_table('t'), orochi.undistribute_table('c')")
     assert (ok(home, chunks), ok(home, jobs)) == before
-    assert ok(first, jobs) == ok(first, "SELECT relname FROM pg_class WHERE relnamespace = 'app'::regnamespace") == []
+    assert ok(first, jobs) == ok(first, "SELECT relname FROM pg_class WHERE relnamespace::regnamespace::text IN ('app', '_app_parts')") == []
     assert [state(home, statement) for statement in ("DELETE FROM t WHERE v = 5", "ALTER TABLE t VALIDATE CONSTRAINT large")] == ["23503", "23514"]
     for year, shards in ((2022, 2), (2023, 3), (2024, 2)):
         same_on(pair, home, f"INSERT INTO t VALUES (1, '{year}-01-01', 5)", "UPDATE t SET v = v + 1 WHERE k = 2", "TABLE t ORDER BY k, at")

@@ -7,7 +7,7 @@ import psycopg2
 import pytest
 
 from harness import audit, process, settings
-from harness.machines import CONFIG, control, create_standby, frozen
+from harness.machines import CONFIG, Machines, control, create_standby, frozen
 from harness.server import Server
 from harness.session import perform
 from harness.trio import attempt, await_true
@@ -236,3 +236,11 @@ def test_adding_a_node_beside_a_standby(pair):
     wait(lambda: not attempt(standby, "INSERT INTO orders DEFAULT VALUES").error, "the standby takes over")
     third.query("INSERT INTO orders DEFAULT VALUES")
     assert third.scalar("SELECT count(*) FROM orders") == "3"
+
+
+@pytest.mark.slow
+def test_tablespace_that_two_servers_would_share(installation):
+    with Machines(installation) as machines:
+        machines.add_standbys()
+        primary = machines.primaries[0]
+        assert perform(primary.connect(), f"CREATE TABLESPACE shared LOCATION '{primary.root}'").error[0] == "55006"

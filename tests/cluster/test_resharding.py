@@ -290,7 +290,7 @@ def test_splitting_compressed_chunks_and_aggregates(nodes, session):
     ok(session, f"CREATE MATERIALIZED VIEW sums WITH (orochi.continuous, orochi.materialized_only = false) AS {query.format('t')} WITH NO DATA")
     ok(session, refresh)
     for server in nodes.servers:
-        server.query("SELECT orochi.compress_chunk(c, true) FROM orochi.show_chunks('t') c")
+        server.query("SELECT orochi.compress_chunk(c, true) FROM orochi.show_local_chunks('t') c")
     with before_cutover(nodes, session, SPLIT):
         both(session, CHANGES)
         ok(session, refresh)
@@ -361,7 +361,7 @@ def test_the_definition_survives(nodes, session, is_local):
 @slow
 def test_cancelling_changes_nothing(nodes, session):
     ok(session, "CREATE TABLE t (k serial PRIMARY KEY); INSERT INTO t SELECT FROM generate_series(1, 20)")
-    relations = "SELECT relname, relkind FROM pg_class WHERE relnamespace = 'public'::regnamespace ORDER BY 1"
+    relations = "SELECT relname, relkind FROM pg_class WHERE relnamespace::regnamespace::text IN ('public', '_public_parts') ORDER BY 1"
     for call in (DISTRIBUTE, SPLIT):
         before = [server.query(relations) for server in nodes.servers]
         with before_cutover(nodes, session, call, "cancelled"):

@@ -152,7 +152,7 @@ def check_twin(session):
 
 
 def chunks(session):
-    return [name for (name,) in ok(session, "SELECT orochi.show_chunks('t')")]
+    return [name for (name,) in ok(session, "SELECT orochi.show_local_chunks('t')")]
 
 
 @BOTH_BUILDS
@@ -213,7 +213,7 @@ def test_merge_chunks(session, is_compressed):
     ok(session, CREATE_INDEX)
     on_both(session, "DELETE FROM {0} WHERE id % 1000 = 0")
     if is_compressed:
-        ok(session, "SELECT orochi.compress_chunk(c) FROM orochi.show_chunks('t') c")
+        ok(session, "SELECT orochi.compress_chunk(c) FROM orochi.show_local_chunks('t') c")
 
     def is_merged():
         await_older_snapshots(session)
@@ -222,7 +222,7 @@ def test_merge_chunks(session, is_compressed):
 
     process.wait_until(is_merged, 60, "the chunks are merged")
     check_twin(session)
-    ok(session, "SELECT orochi.decompress_chunk(c) FROM orochi.show_chunks('t') c")
+    ok(session, "SELECT orochi.decompress_chunk(c) FROM orochi.show_local_chunks('t') c")
     check_writes(session)
 
 

@@ -159,13 +159,15 @@ def test_row_security_of_chunks(server, db, database, roles):
     ok(db, f"""INSERT INTO m VALUES (5, '{reader}'), (6, 'other'); GRANT SELECT, INSERT ON m TO {reader}, {dumper}; ALTER ROLE {dumper} BYPASSRLS;
         ALTER TABLE m ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON m USING (who = CURRENT_USER); INSERT INTO m VALUES (15, '{reader}'), (16, 'other')""")
     assert as_role(db, reader, "SELECT time FROM m ORDER BY 1").rows == [("5",), ("15",)]
-    for chunk in ("m_0", "m_10"):
-        assert as_role(db, reader, f"SELECT * FROM {chunk}").rows == []
+    for chunk, time in (("m_0", "5"), ("m_10", "15")):
+        assert as_role(db, reader, f"SELECT time FROM {chunk}").rows == [(time,)]
         assert as_role(db, reader, f"INSERT INTO {chunk} VALUES (7, 'other')").error[0] == "42501"
         assert len(as_role(db, dumper, f"SELECT * FROM {chunk}").rows) == 2
     assert as_role(db, reader, f"INSERT INTO m VALUES (25, '{reader}')").error is None
     dump = server.run("pg_dump", "-d", server.dsn(database, dumper), "-t", "m*", "--data-only")
     assert dump.stdout.count("other") == 2
+    dump = server.run("pg_dump", "-d", server.dsn(database, reader), "-t", "m", "--data-only", "--enable-row-security")
+    assert dump.stdout.count(f"\t{reader}\n") == 3 and "other" not in dump.stdout
     ok(db, "ALTER TABLE m DISABLE ROW LEVEL SECURITY")
     assert len(as_role(db, reader, "SELECT * FROM m_0").rows) == 2
 
@@ -455,7 +457,7 @@ def test_other_errors(db):
             said[schema, statement] = what_is_said(db, lambda session, sql=sql: session.cursor().execute(sql))
     for statement in statements:
         plain, hyper = said["plain", statement], said["hyper", statement]
-        assert hyper == (plain and {**plain, "schema_name": "hyper"}), statement
+        assert hyper == (plain and {**plain, "schema_name": "hyper" if plain["table_name"] == "m" else "_hyper_parts"}), statement
 
 
 def test_end_in_the_midst(server, database, db):

@@ -188,7 +188,7 @@ def test_partitions_that_are_no_ordinary_tables(mixed):
         assert len(ok(mixed, f"SELECT orochi.{call}_chunk(c) FROM orochi.show_chunks('m') c")) == 5
         assert ok(mixed, methods.format(method)) == [("5",)]
         assert ok(mixed, count) == [("19",)]
-    assert ok(mixed, "SELECT orochi.drop_chunks('m', older_than => timestamptz '2024-01-02')") == [("public.m_parts",), (f"public.{CHUNK}",)]
+    assert ok(mixed, "SELECT orochi.drop_chunks('m', older_than => timestamptz '2024-01-02')") == [("public.m_parts",), (f"_public_parts.{CHUNK}",)]
     assert ok(mixed, count) == [("6",)]
     # The foreign table stays where it is.
     assert ok(mixed, "SELECT orochi.show_chunks('m', older_than => timestamptz '2022-01-01')") == [("m_far",)]
@@ -294,4 +294,4 @@ def test_definitions_of_the_first_version(db):
     assert ok(db, "SELECT public.show_chunks(hypertable => 'm', older_than => DATE '2024-01-02')") == [(CHUNK,)]
     for call in ("compress_chunk(chunk => {})", "compress_chunk({}, true)", "decompress_chunk({})"):
         assert ok(db, f"SELECT public.{call.format(repr(CHUNK))}") == [(CHUNK,)]
-    assert ok(db, "SELECT public.drop_chunks('m', newer_than => timestamptz '2024-01-03 00:00+00')") == [("public.m_20240103",)]
+    assert ok(db, "SELECT public.drop_chunks('m', newer_than => timestamptz '2024-01-03 00:00+00')") == [("_public_parts.m_20240103",)]

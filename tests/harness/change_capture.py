@@ -76,7 +76,7 @@ def _retry(server, statement):
 def _change_storage(servers, chance):
     _retry(servers[0], "CALL orochi.columnar_compact('stripes')")
     for server, table in [(servers[0], "chunks"), *((server, "sharded_chunks") for server in servers)]:
-        chunks = [chunk for (chunk,) in server.query(f"SELECT orochi.show_chunks('{table}')")]
+        chunks = [chunk for (chunk,) in server.query(f"SELECT orochi.show_local_chunks('{table}')")]
         chance.shuffle(chunks)
         for chunk, call in zip(chunks, ["compress_chunk('{}')", "move_chunk_to_tier('{}', 'cold')", "decompress_chunk('{}')"], strict=False):
             _retry(server, f"SELECT orochi.{call.format(chunk)}")

@@ -8,6 +8,8 @@ from typing import NamedTuple
 ROOT = Path(__file__).resolve().parents[2]
 _COMMENT = re.compile(r"^<!-- (error|eventually|not run|without the library|nodes|standbys|on node|kill machine)(?:: (.+?))? -->$", re.M)
 _EXAMPLE = re.compile(r"^(?P<comments>(?:<!--[^\n]*\n+)*)```sql\n(?P<sql>.*?)\n```$(?:\n+```(?:text)?\n(?P<output>.*?)\n```$)?", re.M | re.S)
+#: Undoes the search path that test servers have in their configuration.
+_DEFAULT_PATH = "DO $$BEGIN PERFORM set_config(name, boot_val, false) FROM pg_settings WHERE name = 'search_path' AND source = 'configuration file'; END$$;"
 #: How examples name the Nth server.
 ADDRESS = re.compile(r"'db(\d)\.example\.com', 5432")
 #: Seconds until a block that is marked `eventually` must print its output.
@@ -67,7 +69,7 @@ def _execute(server, database, page, block, text):
     """Returns what the block's output is compared with: the results, the notices or the expected error."""
     # The padding makes psql count lines as the page does.
     done = server.run("psql", "-X", "-q", "-P", "footer=off", "-v", "ON_ERROR_STOP=1", "-v", "VERBOSITY=verbose", "-d", server.dsn(database), "-f", "-",
-                      stdin="\n" * (block.line - 1) + text, check=False)
+                      stdin=_DEFAULT_PATH + "\n" * (block.line - 1) + text, check=False)
     where = f"{page.name}:{block.line}"
     if sqlstate := block.marks.get("error"):
         last = block.line + text.rstrip().count("\n")

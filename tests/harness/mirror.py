@@ -72,7 +72,7 @@ def mirror(cluster: Any, plain: Any) -> Iterator[Mirror]:
         both = Mirror([first, second], plain)
         both.define(f"CREATE SCHEMA mirror; CREATE ROLE {ROLE}; GRANT USAGE ON SCHEMA mirror TO {ROLE}")
         for session in (first, second, plain):
-            ok(session, "SET search_path = mirror; SET statement_timeout = '60s'")
+            ok(session, "SET search_path = mirror, _mirror_parts; SET statement_timeout = '60s'")
         try:
             yield both
         finally:

@@ -2,7 +2,7 @@
 
 from .session import ok
 
-PATH = {"search_path": "public,orochi,_public_parts"}
+PATH = {"search_path": "public,orochi"}
 START = "timestamptz '2024-10-24 00:00+00'"
 TABLE = "CREATE TABLE m (at timestamptz NOT NULL, device int, v int); SELECT create_hypertable('m', 'at', interval '2 days')"
 DISTRIBUTE = "SELECT create_distributed_table('m', 'device', 3)"

@@ -74,6 +74,12 @@ def _fresh_data(bindir: Path) -> Path:
     return root / "data"
 
 
+def _with_part_schemas(path):
+    """Tests name chunks and shards without their schema."""
+    schemas = [schema for schema in path.split(",") if schema.isidentifier() and schema != "orochi"]
+    return ",".join([path, *(f"_{schema}_parts" for schema in schemas)])
+
+
 class Server:
     """A server in a directory of its own. `destroy` has to be called; fixtures do it."""
 
@@ -237,7 +243,10 @@ class Server:
 
     def connect(self, database="postgres", user="postgres", autocommit=True, name="test", options=None):
         """A psycopg2 connection whose results are the server's own text; `options` survive RESET ALL."""
-        settings_of_session = " ".join(f"-c {key}={value}" for key, value in (options or {}).items())
+        options = dict(options or {})
+        if "search_path" in options:
+            options["search_path"] = _with_part_schemas(options["search_path"])
+        settings_of_session = " ".join(f"-c {key}={value}" for key, value in options.items())
         return connect(f"{self.dsn(database, user)} application_name={name} options='{settings_of_session}'", autocommit)
 
     def query(self, sql, parameters=None, database="postgres"):

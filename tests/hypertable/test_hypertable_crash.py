@@ -91,7 +91,7 @@ def check(session, clock, writers):
         lost = {row for row in stored if row[0] >= clock.dropped} - set(found)
         assert not lost and set(found) <= tried, f"{way}: {len(lost)} rows are lost, such as {sorted(lost)[:5]}"
     ok(session, "RESET ALL")
-    assert ok(session, """SELECT relname FROM pg_class WHERE relnamespace = 'public'::regnamespace AND relkind = 'r' AND NOT relispartition
+    assert ok(session, """SELECT relname FROM pg_class WHERE relnamespace::regnamespace::text IN ('public', '_public_parts') AND relkind = 'r' AND NOT relispartition
         AND relname LIKE 'm%'""") == []
     assert ok(session, "SELECT objoid FROM pg_seclabel WHERE classoid = 'pg_class'::regclass AND NOT EXISTS (SELECT FROM pg_class WHERE oid = objoid)") == []
     assert ok(session, "SELECT relname FROM pg_class WHERE relrewrite <> 0") == []

@@ -329,7 +329,7 @@ def test_copy_like_a_plain_table(db, trigger):
                 twice int GENERATED ALWAYS AS (device * 2) STORED, UNIQUE (time, device));
             ALTER TABLE m DROP COLUMN gone""")
     ok(db, "SELECT orochi.create_hypertable('hyper.m', 'time', 100)")
-    ok(db, "INSERT INTO hyper.m VALUES (250, 0, 0); DELETE FROM hyper.m; ALTER TABLE hyper.m_200 SET ACCESS METHOD columnar")
+    ok(db, "INSERT INTO hyper.m VALUES (250, 0, 0); DELETE FROM hyper.m; ALTER TABLE _hyper_parts.m_200 SET ACCESS METHOD columnar")
     rows = [f"{i * 7919 % 1000},{(i + i // 1000) % 10},{i},{'x' * (i % 90)}\n" for i in range(3000)]
     for lines in (rows, ["5000,1,1,a\n", "5001,77,1,a\n"], ["6000,1,1,a\n", "6001,1,9999,a\n"], ["7001,1,1,a\n", "7002,2,1,a\n", "7001,1,1,a\n"], [",1,1,a\n"]):
         outcomes = []
@@ -414,7 +414,7 @@ def test_chunks_by_age(db, kind, interval, values, limit, older, newer):
     assert ok(db, "SELECT orochi.show_chunks('m', created_before => INTERVAL '1 hour')") == []
     assert ok(db, "SELECT orochi.show_chunks('m', created_after => now() - INTERVAL '1 hour')") == shown
     assert ok(db, "SELECT count(*) FROM orochi.chunks WHERE created_at BETWEEN now() - INTERVAL '1 hour' AND now()") == [("3",)]
-    assert ok(db, f"SELECT orochi.drop_chunks('m', older_than => {limit})") == [(f"public.{name}",) for name, in shown[:older]]
+    assert ok(db, f"SELECT orochi.drop_chunks('m', older_than => {limit})") == [(f"_public_parts.{name}",) for name, in shown[:older]]
     assert ok(db, "SELECT orochi.show_chunks('m')") == shown[older:]
     assert ok(db, "SELECT count(*) FROM m") == [(str(3 - older),)]
 
@@ -433,7 +433,7 @@ def test_drop_chunks(server, db, database):
     assert perform(db, "SELECT orochi.drop_chunks('m', older_than => 10)").error[0] == "55P03"
     ok(reader, "COMMIT")
     reader.close()
-    assert ok(db, "SELECT orochi.drop_chunks('m', older_than => 10)") == [("public.m_0",)]
+    assert ok(db, "SELECT orochi.drop_chunks('m', older_than => 10)") == [("_public_parts.m_0",)]
     ok(db, "CREATE ROLE stranger; SET ROLE stranger")
     try:
         assert perform(db, "SELECT orochi.drop_chunks('m', newer_than => 20)").error[0] == "42501"
@@ -611,7 +611,7 @@ def test_foreign_keys_are_those_of_attach_partition(db):
         ALTER TABLE m DROP COLUMN gone""")
     ok(db, "SELECT orochi.create_hypertable('m', 'time', 10)")
     ok(db, "INSERT INTO m VALUES (5, 1, 1)")
-    ok(db, "CREATE TABLE byhand (LIKE m); ALTER TABLE m ATTACH PARTITION byhand FOR VALUES FROM (10) TO (20)")
+    ok(db, "CREATE TABLE _public_parts.byhand (LIKE m); ALTER TABLE m ATTACH PARTITION byhand FOR VALUES FROM (10) TO (20)")
     made, attached = (ok(db, f"""SELECT to_jsonb(c) - '{{oid,conrelid}}'::text[], pg_get_constraintdef(c.oid),
             (SELECT jsonb_agg(to_jsonb(t) - '{{oid,tgrelid,tgname,tgconstraint}}'::text[] ORDER BY tgfoid) FROM pg_trigger t WHERE t.tgconstraint = c.oid),
             (SELECT string_agg(refclassid::regclass::text || d.deptype::text, ' ' ORDER BY refclassid, d.deptype, refobjsubid) FROM pg_depend d

@@ -49,8 +49,8 @@ def test_chunks_follow(db, statement):
 
 def test_names_taken_by_types_and_indexes(db):
     first, second, *_ = chunks(db)
-    ok(db, f"""CREATE TYPE target.{first} AS ENUM (); CREATE TABLE target.{first}_1 ();
-        CREATE TYPE target._{second} AS ENUM (); CREATE SEQUENCE target.{second}_pkey""")
+    ok(db, f"""CREATE SCHEMA _target_parts; CREATE TYPE _target_parts.{first} AS ENUM (); CREATE TABLE _target_parts.{first}_1 ();
+        CREATE TYPE _target_parts._{second} AS ENUM (); CREATE SEQUENCE _target_parts.{second}_pkey""")
     assert ok(db, f"ALTER TABLE m SET SCHEMA target; DROP SCHEMA origin; {COUNT}") == ALL
     assert chunks(db)[:2] == [f"{first}_2", second]
     assert perform(db, "INSERT INTO m SELECT * FROM m WHERE k = 6").error[:2] == ("23505", "m_pkey")

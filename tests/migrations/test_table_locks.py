@@ -75,7 +75,7 @@ class Sessions:
     def key_on(self, node):
         """A key whose rows in the distributed tables are on this node."""
         shard = self.cluster.scalar("SELECT shard FROM orochi.shards WHERE table_name = 'app.u'::regclass AND node = %s", (node,))
-        return self.cluster.scalar(f"SELECT min(k) FROM app.u_shard_{shard}", node=node)
+        return self.cluster.scalar(f"SELECT min(k) FROM _app_parts.u_shard_{shard}", node=node)
 
 
 @pytest.fixture(name="sessions")

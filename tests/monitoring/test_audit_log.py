@@ -46,7 +46,7 @@ def server_of_its_own(make_server):
 
 def test_chunk_operations(server, db):
     """Repeating an operation changes nothing, and leaves no event."""
-    chunk = "public." + ok(db, CHUNK)[0][0]
+    chunk = "_public_parts." + ok(db, CHUNK)[0][0]
     for call in "compress_chunk(%s)", "decompress_chunk(%s)", "move_chunk_to_tier(%s, 'warm')":
         for _ in range(2):
             ok(db, "SELECT orochi." + call % CHUNK)

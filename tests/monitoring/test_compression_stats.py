@@ -49,7 +49,7 @@ def test_distributed_tables(cluster):
             ok(first, f"SELECT create_distributed_table('{table}', 'device', 3)")
             ok(first, f"INSERT INTO {table} {ROWS}")
             assert number(second, f"compression_ratio('{table}')") == 1
-            ok(first, f"SELECT compress_chunk(c) FROM show_chunks('{table}') c")
+            ok(first, f"SELECT compress_chunk(c) FROM show_local_chunks('{table}') c")
             assert number(second, f"compression_ratio('{table}')") > 1
             assert ok(second, f"SELECT DISTINCT shard, node, chunk IS NULL, tier = 'warm' FROM compression_stats('{table}') ORDER BY 1") == ok(
                 second, f"SELECT shard, node, node <> 2, node = 1 FROM shard_status('{table}') ORDER BY 1")

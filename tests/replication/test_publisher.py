@@ -113,6 +113,21 @@ def test_decoding_on_a_standby(source, copies):
     assert len(standby.query("SELECT FROM pg_logical_slot_get_changes('s', NULL, NULL) WHERE data ~ 'INSERT'")) == 100
 
 
+@pytest.mark.slow
+def test_standby_refuses_to_skip_unpublished_changes(source, copies):
+    if source.installation.major < 16:
+        pytest.skip("standbys decode from PostgreSQL 16")
+    source.query(f"CREATE TABLE t {COLUMNS} USING columnar")
+    copies.append(standby := source.replica(config={"hot_standby_feedback": "on"}))
+    create_slot_on_standby(source, standby, "s")
+    source.query(FILL.format(1, 100))
+    source.wait_for_replay(standby)
+    changes = "SELECT FROM pg_logical_slot_get_changes('s', NULL, NULL) WHERE data ~ 'INSERT'"
+    assert perform(standby.connect(), changes).error[0] == "55000"
+    standby.configure({"orochi.log_unpublished_changes": "off"})
+    assert standby.restart().query(changes) == []
+
+
 def test_internal_tables(source):
     db = source.connect()
     ok(db, f"CREATE ROLE reader; CREATE TABLE t {COLUMNS}; {HYPERTABLE}; {AGGREGATE}; CREATE PUBLICATION p FOR ALL TABLES {VIA_ROOT}")

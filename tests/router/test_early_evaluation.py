@@ -12,7 +12,7 @@ COLUMNS = "(tenant int NOT NULL, at timestamptz NOT NULL, n int)"
 ROWS = "SELECT i % 30, timestamptz '2025-01-01' + i * interval '1 hour', i FROM generate_series(1, 240) i"
 HYPERTABLE = "SELECT orochi.create_hypertable('{t}', 'at', chunk_time_interval => interval '1 day')"
 DISTRIBUTE = "SELECT orochi.create_distributed_table('{t}', 'tenant', 6, 'tags')"
-COMPRESS = "SELECT orochi.compress_chunk(c) FROM orochi.show_chunks('{t}') c"
+COMPRESS = "SELECT orochi.compress_chunk(c) FROM orochi.show_local_chunks('{t}') c"
 #: How each table is made, and whether it is partitioned by time.
 KINDS = {
     "columnar": (["ALTER TABLE {t} SET ACCESS METHOD columnar"], False),

@@ -81,7 +81,7 @@ def emptying(cluster):
     finally:
         with closing(cluster.connect(2)) as session:
             for schema, in ok(session, _SCHEMAS):
-                ok(session, f"DROP SCHEMA {schema} CASCADE")
+                ok(session, f"DROP SCHEMA IF EXISTS {schema} CASCADE")
             ok(session, _CREATE_PUBLIC)
     assert not cluster.disasters()
 

@@ -17,6 +17,7 @@ from harness.workers import let_idle_workers_rest
 pytestmark = [pytest.mark.once, pytest.mark.skipif(not settings.COLUMNAR, reason="about columnar chunks")]
 INTACT = "SELECT count(*) FROM t WHERE word = md5(id::text)"
 KEEP = "orochi.object_keep_minutes"
+BACKUP_DAYS = "orochi.backup_keep_days"
 #: Seconds for several runs of the cleaner.
 SEVERAL_RUNS = 1.5
 
@@ -39,7 +40,7 @@ def proxy(store):
 @pytest.fixture
 def origin(store, proxy, make_server):
     """A server whose database "db" has the cold table t."""
-    server = make_server(config={**store.settings(), "orochi.s3_endpoint": f"http://127.0.0.1:{proxy.server_port}", KEEP: 0,
+    server = make_server(config={**store.settings(), "orochi.s3_endpoint": f"http://127.0.0.1:{proxy.server_port}", KEEP: 0, BACKUP_DAYS: 0,
                                  "orochi.object_cleanup_interval": "200ms", "orochi.object_cache_mb": 0, "autovacuum": "off", "max_worker_processes": 16})
     server.create_database("db")
     server.psql("""CREATE TABLE t (id int, word text) USING columnar; SET orochi.row_store_rows = 0;
@@ -88,6 +89,62 @@ def test_copy_respects_the_retention_of_the_original(origin, store, copies, data
     drop(backup, database)
     set_retention(origin, 0)
     wait_for_deletion(store)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["pg_basebackup", "pg_backup_start", "standby without a slot"])
+def test_backups_of_other_tools_hold_objects(origin, store, copies, kind):
+    """Until the user says how long they are kept."""
+    origin.configure({BACKUP_DAYS: -1})
+    origin.restart()
+    copy = None
+    if kind == "pg_basebackup":
+        copies.append(copy := origin.backup("backup"))
+    elif kind == "pg_backup_start":
+        origin.psql("SELECT pg_backup_start('weekly', true); SELECT pg_backup_stop(false)")
+    else:
+        copies.append(copy := origin.replica(config={"recovery_min_apply_delay": "3d"}))
+        copy.stop()
+    drop(origin)
+    held = "SELECT status, hint FROM orochi.health() WHERE \"check\" = 'held objects'"
+    ((status, hint),) = origin.query(held, database="db")
+    assert status == "warn" and BACKUP_DAYS in hint and has_chunks(store)
+
+    origin.configure({BACKUP_DAYS: 31})
+    origin.restart()
+    origin.query("UPDATE orochi_internal.unused_object SET unused_at = unused_at - interval '30 days'", database="db")
+    time.sleep(SEVERAL_RUNS)
+    assert origin.query(held, database="db") == [("ok", None)] and has_chunks(store)
+    if kind == "pg_basebackup":
+        assert copy.start().scalar(INTACT, database="db") == "5000"
+        set_retention(copy, 0)
+        copy.configure({BACKUP_DAYS: 0})
+        drop(copy.restart())
+    origin.configure({BACKUP_DAYS: 29})
+    origin.reload()
+    wait_for_deletion(store)
+
+
+@pytest.mark.slow
+def test_read_only_copy_holds_objects(origin, store, copies):
+    copies.append(copy := origin.backup("drill", {"orochi.s3_read_only": "on"}))
+    assert copy.start().scalar(INTACT, database="db") == "5000"
+    process.wait_until(lambda: sum("/holders/" in key for key in store.stored()) == 2, 60, "the copy has a holder list", 0.2)
+    drop(origin)
+    assert copy.restart().scalar(INTACT, database="db") == "5000"
+    drop(copy)
+    wait_for_deletion(store)
+
+
+@pytest.mark.slow
+def test_deleted_values_remain_until_a_rewrite(origin, store):
+    """As in a heap, where VACUUM frees their space without erasing them."""
+    origin.psql("""CREATE TABLE heap (id int, word text); INSERT INTO heap VALUES (1, 'kept'), (2, 'secret'); DELETE FROM heap WHERE id = 2""", "db")
+    origin.psql("VACUUM heap; CHECKPOINT", "db")
+    assert b"secret" in (origin.data / origin.scalar("SELECT pg_relation_filepath('heap')", database="db")).read_bytes()
+    before = {key for key in store.stored() if key.startswith("orochi/chunks/")}
+    origin.psql("DELETE FROM t WHERE id = 2; VACUUM FULL t; SELECT orochi.move_chunk_to_tier('t', 'cold')", "db")
+    process.wait_until(lambda: not before & set(store.stored()), 60, "the old objects are deleted", 0.2)
 
 
 @pytest.mark.slow

@@ -1,5 +1,6 @@
 """A copy for drills and staging changes nothing that its original uses: `orochi.s3_read_only`, and bin/orochi_ctl/quarantine.py."""
 
+import re
 import runpy
 import time
 from contextlib import closing
@@ -20,7 +21,7 @@ QUARANTINE = runpy.run_path(str(Path(__file__).parents[2] / "bin/orochi_ctl/quar
 TIMEOUT = 90
 #: Seconds for several runs of the maintenance worker.
 SEVERAL_RUNS = 3
-CLEANER = {"orochi.object_keep_minutes": 0, "orochi.object_cleanup_interval": "200ms", "max_worker_processes": 20}
+CLEANER = {"orochi.object_keep_minutes": 0, "orochi.backup_keep_days": 0, "orochi.object_cleanup_interval": "200ms", "max_worker_processes": 20}
 FILL = "CREATE TABLE {0} (id int) USING columnar; SET orochi.row_store_rows = 0; INSERT INTO {0} SELECT generate_series(1, 5000);"
 COLD = FILL + "SELECT orochi.move_chunk_to_tier('{0}', 'cold');"
 JOB = """CREATE TABLE ticks (); CREATE PROCEDURE tick(job_id int, config jsonb) LANGUAGE sql AS 'INSERT INTO public.ticks DEFAULT VALUES';
@@ -56,7 +57,7 @@ def quarantine(copy):
 
 
 def writes(proxy):
-    return [request.line for request in proxy.requests if not request.line.startswith("GET ")]
+    return [request.line for request in proxy.requests if not request.line.startswith("GET ") and not re.match("PUT .*orochi/holders/", request.line)]
 
 
 def test_read_only_bucket(store, make_server):

@@ -34,7 +34,7 @@ def store():
 def shared(installation, store):
     """A server that keeps cold chunks there, and no objects for longer than it needs them."""
     # What autovacuum reads of a cold chunk can be read again without the store.
-    config = {**store.settings(), "orochi.object_keep_minutes": 0, "max_worker_processes": 16, "autovacuum": "off"}
+    config = {**store.settings(), "orochi.object_keep_minutes": 0, "orochi.backup_keep_days": 0, "max_worker_processes": 16, "autovacuum": "off"}
     found = Server(installation, name="tiers", config=config)
     try:
         yield found.init().start()
@@ -434,7 +434,7 @@ def test_policy(tiers):
 def test_standby(make_server, store, copies):
     """A standby reads cold chunks by a worker of its own, and keeps objects until it has come so far."""
     # Nobody else is to look at the table on the primary.
-    config = {**store.settings(), "orochi.object_keep_minutes": 0, "orochi.mover_enabled": "off", "autovacuum": "off"}
+    config = {**store.settings(), "orochi.object_keep_minutes": 0, "orochi.backup_keep_days": 0, "orochi.mover_enabled": "off", "autovacuum": "off"}
     primary = make_server(config=config, name="primary")
     primary.create_database("tiers")
     standby = primary.replica(config={"hot_standby_feedback": "off"})
@@ -466,5 +466,5 @@ def test_documentation(shared, store):
 
 def test_cold_chunks_follow_their_table(tiers):
     ok(tiers, "CREATE SCHEMA a; CREATE SCHEMA b; ALTER TABLE cold SET SCHEMA a; ALTER TABLE a.cold SET SCHEMA b; DROP SCHEMA a")
-    assert all(name.startswith("b.") for name, in ok(tiers, "SELECT orochi.show_chunks('b.cold')"))
+    assert all(name.startswith("_b_parts.") for name, in ok(tiers, "SELECT orochi.show_chunks('b.cold')"))
     assert not ok(tiers, "TABLE warm EXCEPT TABLE b.cold")

@@ -7,7 +7,7 @@ import pytest
 from harness.cold import cold_tier
 from harness.session import ok, perform
 
-SALES = """SET search_path = public, orochi; SET timezone = UTC;
+SALES = """SET search_path = public, orochi, _public_parts; SET timezone = UTC;
     CREATE TABLE sales (at timestamptz NOT NULL, amount int); SELECT create_hypertable('sales', 'at', interval '1 day')"""
 
 

@@ -32,7 +32,7 @@ def private_server(installation):
 @pytest.fixture(name="db")
 def owner_session(host):
     with contextlib.closing(host.connect()) as session:
-        ok(session, "CREATE SCHEMA app AUTHORIZATION app; SET ROLE app; SET search_path = app, public; SET TimeZone = UTC")
+        ok(session, "CREATE SCHEMA app AUTHORIZATION app; SET ROLE app; SET search_path = app, public, _app_parts; SET TimeZone = UTC")
         yield session
     host.query("DROP SCHEMA app CASCADE")
 
@@ -101,7 +101,7 @@ def test_calls_are_unambiguous(db, path):
         alter_job(add_job('job', '1 hour', config => '{}'), scheduled => false)""")
     ok(db, "SELECT remove_compression_policy('t0'), remove_retention_policy('t0', true)")
     ok(db, "INSERT INTO t0 VALUES ('2024-01-01'); SELECT compress_chunk(show_chunks('t0'))")
-    assert ok(db, "SELECT drop_chunks('t0', older_than => interval '1 day')") == [("app.t0_20240101",)]
+    assert ok(db, "SELECT drop_chunks('t0', older_than => interval '1 day')") == [("_app_parts.t0_20240101",)]
     assert ok(db, "SELECT schema_name, table_name, created FROM public.create_hypertable('t0', 'at', if_not_exists => true)") == [("app", "t0", "f")]
 
 
@@ -241,7 +241,7 @@ def test_unselected_buckets_and_whole_rows(db):
     history = "SELECT * FROM hidden, whole WHERE time_bucket = date_trunc('day', midday) ORDER BY 1, 2"
     assert ok(db, history) == ok(db, f"SELECT drop_chunks('m', now()); {history}")
     ok(db, "DROP TABLE m CASCADE")
-    assert not ok(db, "SELECT FROM pg_class WHERE relnamespace = 'app'::regnamespace")
+    assert not ok(db, "SELECT FROM pg_class WHERE relnamespace::regnamespace::text IN ('app', '_app_parts')")
 
 
 @pytest.mark.slow

@@ -2,18 +2,13 @@
 //!
 //! The type's security label maps the current names of renamed values to their first ones. Dumps keep it, unlike the values' OIDs.
 
-use crate::cluster::metadata::map::{self, Version};
-use crate::partitioning::parts::{self, Attachment, FollowUp, Stage};
 use crate::pg::catalog::{Catalog, label};
 use crate::pg::error::OrochiError;
 use crate::pg::fmgr::function::output_with;
-use crate::pg::node::parse_tree::string;
-use crate::pg::node::{NodeRef, Ref, object_names};
-use crate::pg::pg_sys::{self, AlterEnumStmt, Datum, ObjectAddress, Oid};
-use crate::pg::server::{self, database};
+use crate::pg::pg_sys::{self, Datum, ObjectAddress, Oid};
+use crate::pg::server;
 use crate::pg::session_state::PerTransaction;
 use crate::pg::spi;
-use crate::workers::EXTENSION;
 use std::collections::{BTreeMap, HashMap};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -31,11 +26,11 @@ pub fn register() {
     label::register(label::ENUM, |object, text| {
         let is_valid = |text| Catalog::Type.is(object.classId) && serde_json::from_str::<FirstNames>(text).is_ok();
         if !text.is_none_or(is_valid) {
-            OrochiError::WrongObject { what: "the label must be a JSON object of names, on an enum type".into() }.raise();
+            OrochiError::WrongObject { what: "the label must be a JSON object of names, on an enum type".into() }
+                .raise();
         }
         forget_hashes();
     });
-    parts::register(Attachment { follow, ..Attachment::DEFAULT });
 }
 
 /// # Safety
@@ -54,7 +49,7 @@ pub(super) unsafe fn hash(enum_type: Oid, value: Datum) -> u64 {
     hash
 }
 
-fn forget_hashes() {
+pub fn forget_hashes() {
     PerTransaction::with(&HASHES, HashMap::clear);
 }
 
@@ -79,39 +74,20 @@ fn hashed_name(first_names: &FirstNames, name: &str) -> String {
     hashed
 }
 
-fn follow(statement: NodeRef, work: &mut FollowUp) {
-    if let Some(alter) = statement.cast() {
-        follow_rename(statement, alter, work);
-    } else if statement.as_drop().is_some_and(|drop| drop.is_for_extensions()) {
-        work.after(Stage::ThisNode, remove_unused_labels);
+/// Called after a value has been renamed.
+pub fn record_rename(enum_type: Oid, old: &str, new: String) {
+    let mut names = first_names(enum_type);
+    let first = hashed_name(&names, old);
+    names.remove(old);
+    if first != new {
+        names.insert(new, first);
     }
+    let text = serde_json::to_string(&names).ok().filter(|_| !names.is_empty());
+    label::set_on_object(address(enum_type), label::ENUM, text.as_deref());
 }
 
-fn follow_rename(statement: NodeRef, alter: Ref<AlterEnumStmt>, work: &mut FollowUp) {
-    let Some((old, new)) = string!(alter.oldVal).zip(string!(alter.newVal)) else { return };
-    // Older nodes hash the current name.
-    if !database::has_extension(EXTENSION) || map::cluster_version() < Version::V5 {
-        return forget_hashes();
-    }
-    let Some((_, enum_type)) = object_names::changed(statement).pop() else { return };
-    work.after(Stage::ThisNode, move || {
-        let mut names = first_names(enum_type);
-        let first = hashed_name(&names, &old);
-        names.remove(&old);
-        if first != new {
-            names.insert(new, first);
-        }
-        let text = serde_json::to_string(&names).ok().filter(|_| !names.is_empty());
-        label::set_on_object(address(enum_type), label::ENUM, text.as_deref());
-    });
-}
-
-/// A server without Orochi could not restore them.
-fn remove_unused_labels() {
-    server::next_command();
-    if !database::has_extension(EXTENSION) {
-        for enum_type in server::as_superuser(|| server::with_system_names(|| spi::column(LABELED_TYPES, &[]))) {
-            label::set_on_object(address(enum_type), label::ENUM, None);
-        }
+pub fn remove_labels() {
+    for enum_type in server::as_superuser(|| server::with_system_names(|| spi::column(LABELED_TYPES, &[]))) {
+        label::set_on_object(address(enum_type), label::ENUM, None);
     }
 }

@@ -206,7 +206,11 @@ fn forbid_dropping_parts(statement: Ref<pg_sys::DropStmt>) {
     for part in named.iter().copied() {
         if let Some(aggregate) = Aggregate::of_part(part).filter(|found| !named.contains(&found.view)) {
             OrochiError::OperationFailed {
-                what: format!("cannot drop {} because continuous aggregate {} requires it", sql_name(part), aggregate.name()),
+                what: format!(
+                    "cannot drop {} because continuous aggregate {} requires it",
+                    sql_name(part),
+                    aggregate.name()
+                ),
                 sqlstate: PgSqlErrorCode::ERRCODE_DEPENDENT_OBJECTS_STILL_EXIST,
                 detail: "The drop would cascade to the aggregate and its history.".into(),
                 hint: Some("Drop the aggregate instead."),

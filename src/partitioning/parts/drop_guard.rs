@@ -52,9 +52,8 @@ pub fn around_drop(statement: Ref<pg_sys::DropStmt>, execute: impl FnOnce()) {
 
 /// `pg_restore --clean` drops the parts before their table.
 fn forbid_exposed(named: &[Oid]) {
-    let is_generated = |part: Oid| {
-        label::get(part, 0, label::HYPERTABLE).is_some() || partition::is_by_hash(partition::parent(part))
-    };
+    let is_generated =
+        |part: Oid| label::get(part, 0, label::HYPERTABLE).is_some() || partition::is_by_hash(partition::parent(part));
     for part in named.iter().copied().filter(|part| lookup::is_partition(*part)) {
         if let Some(table) = super::table_of(part)
             && schema::is_exposed(part, table)

@@ -162,7 +162,8 @@ fn tables_with_parts(schemas: Option<&[Oid]>, is_wanted: impl Fn(Oid, Oid) -> bo
     server::begin_writing();
     let partitions =
         server::with_system_names(|| spi::column::<Oid>(PARTITIONS, &[schemas.map(<[Oid]>::to_vec).into()]));
-    let tables = partitions.into_iter().filter_map(|part| super::table_of(part).filter(|table| is_wanted(part, *table)));
+    let tables =
+        partitions.into_iter().filter_map(|part| super::table_of(part).filter(|table| is_wanted(part, *table)));
     BTreeSet::from_iter(tables.map(Oid::to_u32)).into_iter().map(Oid::from).collect()
 }
 

@@ -3,7 +3,7 @@
 use crate::pg::Rel;
 use crate::pg::memory::reserve;
 use crate::pg::pg_sys::{self, Relation, ReorderBuffer, ReorderBufferChange, ReorderBufferTXN};
-use crate::pg::{LockMode, OpenRel, partition};
+use crate::pg::{LockMode, OpenRel, partition, server};
 use std::ffi::CStr;
 use std::sync::OnceLock;
 
@@ -12,6 +12,7 @@ pub type Rule = fn(Rel, bool) -> bool;
 
 /// PostgreSQL's callbacks for committed and for streamed transactions, which are the same in every reorder buffer.
 struct Callbacks {
+    begin: pg_sys::ReorderBufferBeginCB,
     change: [pg_sys::ReorderBufferApplyChangeCB; 2],
     truncate: [pg_sys::ReorderBufferApplyTruncateCB; 2],
 }
@@ -34,9 +35,11 @@ pub(super) unsafe fn attach(buffer: *mut ReorderBuffer) {
     // SAFETY: nothing else uses the buffer while a record is dispatched.
     let buffer = unsafe { &mut *buffer };
     PREVIOUS.get_or_init(|| Callbacks {
+        begin: buffer.begin,
         change: [buffer.apply_change, buffer.stream_change],
         truncate: [buffer.apply_truncate, buffer.stream_truncate],
     });
+    buffer.begin = Some(on_begin);
     buffer.apply_change = Some(on_change::<0>);
     buffer.stream_change = Some(on_change::<1>);
     buffer.apply_truncate = Some(on_truncate::<0>);
@@ -50,6 +53,28 @@ unsafe extern "C-unwind" fn is_withheld(table: Relation, is_truncate: bool) -> b
     // SAFETY: the reorder buffer keeps the table open during its callbacks.
     let table = unsafe { Rel::new(table) };
     RULE.get().is_some_and(|rule| rule(table, is_truncate))
+}
+
+unsafe extern "C-unwind" fn on_begin(buffer: *mut ReorderBuffer, transaction: *mut ReorderBufferTXN) {
+    // SAFETY: the arguments are passed on unchanged, from a frame that owns nothing.
+    unsafe {
+        if server::in_recovery() && !uses_pgoutput(buffer) {
+            crate::replication::standby::require_publications();
+        }
+        if let Some(next) = PREVIOUS.get().and_then(|previous| previous.begin) {
+            next(buffer, transaction);
+        }
+    }
+}
+
+/// # Safety
+/// `buffer` must belong to a decoding context that has been set up.
+unsafe fn uses_pgoutput(buffer: *mut ReorderBuffer) -> bool {
+    // SAFETY: the context is the buffer's private data, and its slot has a terminated plugin name.
+    unsafe {
+        let context = &*(*buffer).private_data.cast::<pg_sys::LogicalDecodingContext>();
+        CStr::from_ptr((*context.slot).data.plugin.data.as_ptr()) == c"pgoutput"
+    }
 }
 
 unsafe extern "C-unwind" fn on_change<const STREAMED: usize>(
@@ -104,8 +129,7 @@ unsafe extern "C-unwind" fn on_truncate<const STREAMED: usize>(
 unsafe extern "C-unwind" fn close_leaked_references(buffer: *mut ReorderBuffer, tables: &[Relation]) {
     // SAFETY: a table that this process has not locked is open only for decoding, and pgoutput keeps no pointer to it.
     unsafe {
-        let context = &*(*buffer).private_data.cast::<pg_sys::LogicalDecodingContext>();
-        if CStr::from_ptr((*context.slot).data.plugin.data.as_ptr()) != c"pgoutput" {
+        if !uses_pgoutput(buffer) {
             return;
         }
         let lineages = tables.iter().flat_map(|table| partition::ancestors((**table).rd_id).chain([(**table).rd_id]));

@@ -93,7 +93,7 @@ def convert_chunk(s):
 def move_chunk_to_cold(s):
     node, chunk = s.chance.choice([(node, chunk) for node, chunk, _ in s.leaves() if ok(node, f"SELECT FROM {chunk} WHERE id BETWEEN 900 AND 999")])
     s.run(f"SELECT move_chunk_to_tier('{chunk}', 'cold')", node)
-    assert ok(node, f"SELECT tier FROM tier_status('{s.table}') WHERE chunk::text = '{chunk}'") == [("cold",)]
+    assert ok(node, f"SELECT tier FROM tier_status('{chunk}')") == [("cold",)]
 
 
 def _run_policy(s, policy):

@@ -20,7 +20,9 @@ pub fn mark(table: Rel, row: Tid) {
         let item = is_on_page.then(|| pg_sys::PageGetItemId(page, row.offset()));
         let item = item.filter(|item| (**item).lp_flags() == pg_sys::LP_NORMAL);
         let header = item.map(|item| &mut *pg_sys::PageGetItem(page, item).cast::<pg_sys::HeapTupleHeaderData>());
-        match header.filter(|header| Tid::from(header.t_ctid) == row && heap::is_current(heap::update_xid(header).raw())) {
+        match header
+            .filter(|header| Tid::from(header.t_ctid) == row && heap::is_current(heap::update_xid(header).raw()))
+        {
             Some(header) => {
                 header.t_ctid = Tid::MOVED_PARTITIONS.raw();
                 pg_sys::GenericXLogFinish(record);

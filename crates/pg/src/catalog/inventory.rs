@@ -30,6 +30,19 @@ pub fn tables_with_types(types: &[Oid]) -> Vec<Oid> {
     }
 }
 
+/// The logged tables with an access method, including partitions.
+pub fn logged_tables_using(method: Oid) -> Vec<Oid> {
+    // SAFETY: each row has the structure of its catalog.
+    let tables = unsafe {
+        catalog_rows(Catalog::Relation.oid(), pg_sys::ClassOidIndexId, &[], |row| {
+            let class = &*heap_tuple_get_struct::<pg_sys::FormData_pg_class>(row);
+            let is_logged = class.relpersistence as u8 == pg_sys::RELPERSISTENCE_PERMANENT;
+            (class.relam == method && is_logged && RelKind::new(class.relkind) == RelKind::TABLE).then_some(class.oid)
+        })
+    };
+    tables.into_iter().flatten().collect()
+}
+
 /// The tables with a default that calls one of these functions directly.
 pub fn tables_with_defaults(functions: &[Oid]) -> Vec<Oid> {
     let calls = Vec::from_iter(functions.iter().map(|function| format!(":funcid {} ", function.to_u32())));

@@ -26,7 +26,10 @@ pub unsafe fn evaluate_in_query(values: &[NodeRef], text: *const c_char, paramet
         row.deform(values.len());
         constants.extend(values.iter().zip(row.values()).map(|(value, datum)| {
             // SAFETY: each column has its expression's type, and the copy of the node has a copy of the value.
-            memory.run(|| unsafe { construct::datum_constant(value.result_type(), value.typmod(), value.collation(), datum) }.copy())
+            memory.run(|| {
+                unsafe { construct::datum_constant(value.result_type(), value.typmod(), value.collation(), datum) }
+                    .copy()
+            })
         }));
     };
     // SAFETY: the query has no table, and the caller guarantees the pointers.

@@ -45,7 +45,13 @@ fn dependency_on(table: Oid) -> RowSecurityPolicy {
 ///
 /// # Safety
 /// `found` must be null or a list of policies.
-pub unsafe fn append(mut found: *mut List, table: Oid, partition: Rel, command: Command, are_permissive: bool) -> *mut List {
+pub unsafe fn append(
+    mut found: *mut List,
+    table: Oid,
+    partition: Rel,
+    command: Command,
+    are_permissive: bool,
+) -> *mut List {
     let open = OpenRel::table(table, LockMode::AccessShare);
     let table = open.rel();
     // SAFETY: the relation cache entry is open. Each policy is copied before a catalog access could rebuild the entry.
@@ -60,7 +66,8 @@ pub unsafe fn append(mut found: *mut List, table: Oid, partition: Rel, command: 
         };
         let all = (*table.raw()).rd_rsdesc.as_ref().map_or(null_mut(), |described| described.policies);
         let all = pointers::<RowSecurityPolicy>(all).into_iter().map(|policy| &*policy);
-        let mut copies = Vec::from_iter(all.filter(|it| it.permissive == are_permissive && applies_to(it, command)).map(copy));
+        let mut copies =
+            Vec::from_iter(all.filter(|it| it.permissive == are_permissive && applies_to(it, command)).map(copy));
         copies.extend(are_permissive.then(|| dependency_on(table.oid())));
         for mut policy in copies {
             for value in [&mut policy.qual, &mut policy.with_check_qual] {

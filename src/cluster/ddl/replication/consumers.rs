@@ -111,7 +111,11 @@ pub fn require_on_all_streams(map: &ClusterMap, table: Oid) -> Result<(), Orochi
             }
             if own.is_empty() || Instant::now() > deadline {
                 return Err(OrochiError::OperationFailed {
-                    what: format!("cannot copy only the rows of table {} that node {} publishes", sql_name(table), map.me),
+                    what: format!(
+                        "cannot copy only the rows of table {} that node {} publishes",
+                        sql_name(table),
+                        map.me
+                    ),
                     sqlstate: PgSqlErrorCode::ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                     detail: format!(
                         "Each consumer needs a logical replication slot on every node, but this node has {} and node {node} has {}.",

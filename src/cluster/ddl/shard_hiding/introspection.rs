@@ -77,7 +77,11 @@ fn add_filters(query: Ref<Query>, is_from_client: bool) {
 fn report_omission(condition: &str) {
     if spi::one::<Oid>(&format!("SELECT oid FROM pg_constraint WHERE NOT ({condition}) LIMIT 1"), &[]).is_some() {
         let message = "this query of pg_constraint omits per-shard foreign keys".into();
-        clients::report_omission(PgLogLevel::NOTICE, message, "Set orochi.recognize_constraint_lists = off to see them.");
+        clients::report_omission(
+            PgLogLevel::NOTICE,
+            message,
+            "Set orochi.recognize_constraint_lists = off to see them.",
+        );
     }
 }
 

@@ -103,7 +103,14 @@ impl Acquisition {
     fn new() -> Self {
         let timeout = core_settings::lock_timeout();
         let deadline = (!timeout.is_zero()).then(|| Instant::now() + timeout);
-        Self { nodes: Vec::new(), deadline, backoffs: BTreeMap::new(), awaited: Vec::new(), takes_tables_first: false, waits_without_ddl_lock: 0 }
+        Self {
+            nodes: Vec::new(),
+            deadline,
+            backoffs: BTreeMap::new(),
+            awaited: Vec::new(),
+            takes_tables_first: false,
+            waits_without_ddl_lock: 0,
+        }
     }
 
     fn attempt(&mut self, ddl_lock: DdlLock, list: &impl Fn() -> Targets) -> Result<(), Rollback> {
@@ -114,7 +121,8 @@ impl Acquisition {
             self.lock_tables(list, true)?;
             self.takes_tables_first = false;
             // The holder of the DDL lock may be waiting for these tables.
-            let acquire = || server::with_setting(c"lock_timeout", Some(DDL_LOCK_WAIT), || ddl_lock::acquire().or_raise());
+            let acquire =
+                || server::with_setting(c"lock_timeout", Some(DDL_LOCK_WAIT), || ddl_lock::acquire().or_raise());
             subtransaction::catch(PgSqlErrorCode::ERRCODE_LOCK_NOT_AVAILABLE, acquire).ok_or(Rollback::Retry)?;
             return self.lock_tables(list, true);
         }

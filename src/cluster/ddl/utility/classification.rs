@@ -152,7 +152,8 @@ fn distributes_function(statement: NodeRef) -> bool {
 
 /// Whether Orochi sets a provider's labels on each node by itself.
 pub fn is_managed_label(new: Ref<SecLabelStmt>) -> bool {
-    c_string!(new.provider).is_some_and(|provider| provider.to_bytes().starts_with(b"orochi") && provider != label::ENUM)
+    c_string!(new.provider)
+        .is_some_and(|provider| provider.to_bytes().starts_with(b"orochi") && provider != label::ENUM)
 }
 
 /// Whether a statement sets a security label on an object of all nodes, other than a relation.

@@ -78,14 +78,19 @@ fn check_absence(map: &ClusterMap, name: Ref<RangeVar>) -> Result<(), OrochiErro
 /// Tools such as vacuumlo copy the list of large objects, and remove those to which no ordinary table refers.
 fn check_copied_large_objects(query: NodeRef) -> Result<(), OrochiError> {
     let mut entries = query.as_query().into_iter().flat_map(|query| query.levels()).flat_map(|level| level.entries());
-    let Some(map) = large_objects::cluster().filter(|_| entries.any(|entry| entry.relid == large_object::METADATA)) else {
+    let Some(map) = large_objects::cluster().filter(|_| entries.any(|entry| entry.relid == large_object::METADATA))
+    else {
         return Ok(());
     };
     let Some((node, table)) = find(&map, REFERRING_TABLE, &[])? else { return Ok(()) };
     Err(OrochiError::OperationFailed {
         what: "cannot copy the list of this node's large objects".into(),
         sqlstate: PgSqlErrorCode::ERRCODE_FEATURE_NOT_SUPPORTED,
-        detail: format!("Table {table} on node {node} may refer to them, so they cannot be told from orphaned ones here."),
-        hint: Some("Instead of vacuumlo, call lo_unlink() for the objects that a query of the whole tables does not find."),
+        detail: format!(
+            "Table {table} on node {node} may refer to them, so they cannot be told from orphaned ones here."
+        ),
+        hint: Some(
+            "Instead of vacuumlo, call lo_unlink() for the objects that a query of the whole tables does not find.",
+        ),
     })
 }

@@ -23,7 +23,8 @@ pub fn check(statement: NodeRef) -> Result<(), OrochiError> {
     };
     let (Ok(Some(map)), Some(peers)) = (map::of_server(), Peers::read()) else { return Ok(()) };
     for standby in peers.standbys_of(map.me) {
-        let neighbors = peers.members.iter().filter(|other| other.host == standby.host && other.member != standby.member);
+        let neighbors =
+            peers.members.iter().filter(|other| other.host == standby.host && other.member != standby.member);
         for neighbor in neighbors {
             if uses(&map, neighbor, &location)? {
                 return Err(refusal(standby, neighbor, &location));

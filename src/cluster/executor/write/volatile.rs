@@ -61,7 +61,8 @@ pub fn storing_reads_drawn_values(table: Rel) -> bool {
     let conditions = triggers.iter().filter_map(|(_, condition)| *condition);
     triggers.iter().any(|(trigger, _)| trigger.is_before() && observation::function_reads_drawn_values(trigger.tgfoid))
         || conditions.chain(expressions::table_checks(table)).any(reads_drawn_values)
-        || target::user_partitions(table).any(|partition| partition.is_none_or(|it| storing_reads_drawn_values(it.rel())))
+        || target::user_partitions(table)
+            .any(|partition| partition.is_none_or(|it| storing_reads_drawn_values(it.rel())))
 }
 
 /// The same, with the clauses of an INSERT that follow the computation of a row.

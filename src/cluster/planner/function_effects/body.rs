@@ -89,7 +89,11 @@ impl Body {
                 _ => {}
             }
         }
-        let looks_up = |name: &CString| ["pg_", "to_reg", "regclass", "information_schema"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix));
+        let looks_up = |name: &CString| {
+            ["pg_", "to_reg", "regclass", "information_schema"]
+                .iter()
+                .any(|prefix| name.to_string_lossy().starts_with(prefix))
+        };
         if self.names().iter().any(looks_up) {
             found.extend(words_in_literals(&self.mentions));
         }

@@ -49,7 +49,8 @@ fn discard_outdated() {
     while CHANGED.with_borrow(|changed| !changed.is_empty()) {
         let changed = CHANGED.with_borrow(Vec::clone);
         let is_all = changed.contains(&Oid::INVALID) || CACHE.with_borrow(|cache| cache.entries.is_empty());
-        let names = Vec::from_iter(changed.iter().filter(|_| !is_all).filter_map(|relation| names::relation(*relation)));
+        let names =
+            Vec::from_iter(changed.iter().filter(|_| !is_all).filter_map(|relation| names::relation(*relation)));
         let is_affected = |sources: &Sources| {
             changed.iter().any(|it| sources.relations.contains(it)) || names.iter().any(|it| sources.names.contains(it))
         };

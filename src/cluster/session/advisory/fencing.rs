@@ -79,7 +79,14 @@ impl Default for Shared {
     fn default() -> Self {
         let observed = AtomicU64::new(if Path::new(map::FILE).exists() { 0 } else { NEW_CLUSTER });
         let (grants_from, fenced_since, lacks_majority, used) = Default::default();
-        Self { observed, grants_from, fenced_since, lacks_majority, used, holders: std::array::from_fn(|_| Holder::default()) }
+        Self {
+            observed,
+            grants_from,
+            fenced_since,
+            lacks_majority,
+            used,
+            holders: std::array::from_fn(|_| Holder::default()),
+        }
     }
 }
 
@@ -169,7 +176,11 @@ pub fn supervise(map: &ClusterMap) {
         let (pid, grantor) = (holder.pid.load(SeqCst), holder.grantor.load(SeqCst));
         // The holder may have read a newer map than the caller.
         let is_replaced = || matches!(map::of_server(), Ok(Some(map)) if Grantor::of(&map).packed() != grantor);
-        if grantor != 0 && (may_be_replaced || is_replaced()) && holder.pid.load(SeqCst) == pid && process::terminate(pid) {
+        if grantor != 0
+            && (may_be_replaced || is_replaced())
+            && holder.pid.load(SeqCst) == pid
+            && process::terminate(pid)
+        {
             holder.grantor.store(0, SeqCst);
             pgrx::log!(
                 "terminating process {pid}, because the node that granted its advisory locks is fenced or may have been replaced"

@@ -120,7 +120,8 @@ pub fn listen(channel: String) -> Result<(), OrochiError> {
 /// Whether a node's machine says that its server is not running. An unreachable one may still commit notifications.
 fn is_stopped(node: &Node) -> bool {
     let is_refused = |address| {
-        TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+        TcpStream::connect_timeout(&address, PROBE_TIMEOUT)
+            .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
     };
     (node.host.as_str(), node.port).to_socket_addrs().is_ok_and(|mut addresses| addresses.all(is_refused))
 }

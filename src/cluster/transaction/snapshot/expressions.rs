@@ -35,7 +35,11 @@ pub(super) fn keep_as_query(plan: Ref<PlannedStmt>, functions: &[Oid]) {
 /// # Safety
 /// The arguments must be those of the utility hook.
 #[pg_guard]
-pub unsafe extern "C-unwind" fn evaluate_arguments(statement: UtilityPlan, text: *const c_char, parameters: ParamListInfo) -> UtilityPlan {
+pub unsafe extern "C-unwind" fn evaluate_arguments(
+    statement: UtilityPlan,
+    text: *const c_char,
+    parameters: ParamListInfo,
+) -> UtilityPlan {
     match statement.node().utility() {
         Utility::Call(call) => {
             let Some(procedure) = field!(call.funcexpr) else { return statement };
@@ -46,7 +50,8 @@ pub unsafe extern "C-unwind" fn evaluate_arguments(statement: UtilityPlan, text:
             }
             // SAFETY: the arguments of a CALL refer only to the statement's parameters.
             let values = unsafe { substatement::evaluate_in_query(&wanted, text, parameters) };
-            let value = |argument: NodeRef| wanted.iter().position(|it| it.is(argument)).map_or(argument, |at| values[at]);
+            let value =
+                |argument: NodeRef| wanted.iter().position(|it| it.is(argument)).map_or(argument, |at| values[at]);
             let procedure = copy_with!(procedure, args = Vec::from_iter(arguments.into_iter().map(value)));
             statement.with_node(copy_with!(call, funcexpr = procedure).node())
         }

@@ -2,7 +2,7 @@
 
 pub(super) mod cascade;
 pub(in crate::cluster) mod control;
-pub(super) mod replay;
 pub(super) mod moved_rows;
+pub(super) mod replay;
 pub(super) mod scope;
 pub(super) mod statement_triggers;
