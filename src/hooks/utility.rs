@@ -342,6 +342,7 @@ impl Call {
                     columnar::reindex::begin();
                     run();
                     if let Some(next) = next {
+                        companion_ddl::before_second_reindex();
                         self.run(next);
                     }
                     columnar::reindex::end();

@@ -81,9 +81,10 @@ def test_the_companion_follows_the_privileges_of_its_schema(server, database, sc
         assert (perform(session, f"TABLE {chunk}").error is None) == is_permitted, change
     ok(session, "RESET ROLE")
     files = f"SELECT relfilenode FROM pg_class JOIN pg_index ON indexrelid = oid WHERE indrelid = '{chunk}'::regclass"
-    before = ok(session, files)
-    ok(session, f"REINDEX SCHEMA {schema}")
-    assert not set(before) & set(ok(session, files))
+    for option in ("", "CONCURRENTLY"):
+        before = ok(session, files)
+        ok(session, f"REINDEX SCHEMA {option} {schema}")
+        assert not set(before) & set(ok(session, files))
     ok(session, f"DROP TABLE {schema}.m; DROP SCHEMA {schema}")
     assert not ok(session, "SELECT FROM pg_namespace WHERE nspname LIKE '%parts'")
 

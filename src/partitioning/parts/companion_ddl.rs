@@ -164,3 +164,13 @@ pub extern "C-unwind" fn reindex_after(statement: UtilityPlan) -> Option<Utility
     unsafe { (*copy.raw()).name = pg_sys::pstrdup(name.as_ptr()) };
     Some(statement.with_node(copy.node()))
 }
+
+/// Restores what the first statement's commits have ended: an active snapshot, and memory that outlives transactions.
+#[pg_guard]
+pub extern "C-unwind" fn before_second_reindex() {
+    // SAFETY: a top-level REINDEX runs in a portal, and has begun a new transaction. The next one pops the snapshot.
+    unsafe {
+        pg_sys::PushActiveSnapshot(pg_sys::GetTransactionSnapshot());
+        pg_sys::MemoryContextSwitchTo(pg_sys::PortalContext);
+    }
+}

@@ -25,8 +25,8 @@ pub unsafe fn evaluate_in_query(values: &[NodeRef], text: *const c_char, paramet
     let mut keep = |row: Slot| {
         row.deform(values.len());
         constants.extend(values.iter().zip(row.values()).map(|(value, datum)| {
-            // SAFETY: each column has its expression's type, and the copy of the node has a copy of the value.
             memory.run(|| {
+                // SAFETY: each column has its expression's type, and the copy of the node has a copy of the value.
                 unsafe { construct::datum_constant(value.result_type(), value.typmod(), value.collation(), datum) }
                     .copy()
             })
