@@ -8,7 +8,8 @@ from harness import rollups
 from harness.session import ok
 
 SCRIPT = """
-ActiveRecord::Base.establish_connection(adapter: "postgresql", host: "127.0.0.1", username: "postgres", port: ARGV[0], database: ARGV[1], schema_search_path: "public")
+ActiveRecord::Base.establish_connection(adapter: "postgresql", host: "127.0.0.1", username: "postgres", port: ARGV[0], database: ARGV[1],
+                                        schema_search_path: "public")
 db = ActiveRecord::Base.connection
 puts JSON.generate([db.tables, db.views, db.data_sources])
 """

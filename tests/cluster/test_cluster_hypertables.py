@@ -117,7 +117,7 @@ def test_writers_on_all_nodes(cluster, nodes):
     with ThreadPoolExecutor(6) as pool:
         list(pool.map(write, range(6)))
     assert on_each(nodes, "SELECT count(*) FROM m") == [(str(6 * days * 20),)] * 3
-    assert on_each(nodes, "SELECT chunks FROM orochi.hypertables") == [(str(2 * days),)] * 3
+    assert on_each(nodes, "SELECT chunks FROM orochi.hypertables") == [(str(6 * days),)] * 3
 
 
 @pytest.mark.slow
@@ -131,7 +131,7 @@ def test_changes_reach_all_nodes(nodes):
     ok(nodes[1], "ALTER TABLE m RENAME at TO moment; ALTER TABLE m ADD note text DEFAULT 'x', ADD FOREIGN KEY (device) REFERENCES devices")
     ok(nodes[2], "CREATE INDEX ON m (v); GRANT SELECT ON m TO PUBLIC")
     ok(nodes[0], f"INSERT INTO m SELECT d, {DAY.format('14 + d % 7')} FROM generate_series(1, 30) d")
-    assert on_each(nodes, "SELECT time_column, chunks FROM orochi.hypertables") == [("moment", "4")] * 3
+    assert on_each(nodes, "SELECT time_column, chunks FROM orochi.hypertables") == [("moment", "12")] * 3
     new = "SELECT orochi.columnar_options(chunk) FROM orochi.local_chunks WHERE access_method = 'columnar'"
     assert on_each(nodes, new) == ok(nodes[0], "SELECT orochi.columnar_options('m')") * 6
     chunks = "SELECT has_table_privilege('public', chunk, 'SELECT'), (SELECT count(*) FROM pg_index WHERE indrelid = chunk) FROM orochi.local_chunks"

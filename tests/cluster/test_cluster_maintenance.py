@@ -10,7 +10,8 @@ from harness import process
 from harness.session import ok, perform, perform_within
 
 NODES = (1, 2, 3)
-INDEXES = "SELECT count(*), count(*) FILTER (WHERE indisvalid) FROM pg_index JOIN pg_class c ON c.oid = indrelid WHERE relnamespace::regnamespace::text IN ('kept', '_kept_parts')"
+INDEXES = """SELECT count(*), count(*) FILTER (WHERE indisvalid) FROM pg_index JOIN pg_class c ON c.oid = indrelid
+    WHERE relnamespace::regnamespace::text IN ('kept', '_kept_parts')"""
 
 
 @pytest.fixture(name="node")
@@ -146,7 +147,7 @@ def test_dump(cluster, node):
     schemas = [dump(server, "-t", "kept.t*", "--schema-only") for server in cluster.servers]
     assert all(done.returncode == 0 and "CREATE TABLE kept.t " in done.stdout for done in schemas)
     assert all(dump(server, "-t", "kept.one*").stdout.count("\t") == 300 for server in cluster.servers)
-    parts = [dump(server, "--data-only", "--load-via-partition-root", "-t", "kept.t_shard_*", setting="on").stdout for server in cluster.servers]
+    parts = [dump(server, "--data-only", "--load-via-partition-root", "-t", "_kept_parts.t_shard_*", setting="on").stdout for server in cluster.servers]
     before = ok(node, "TABLE t ORDER BY k")
     ok(node, "TRUNCATE t")
     for part in parts:

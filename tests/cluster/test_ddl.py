@@ -291,7 +291,8 @@ def test_dump_of_a_single_server(server, database):
         SELECT orochi.{DISTRIBUTED.format('p')}, orochi.{DISTRIBUTED.format('t')};
         CREATE UNIQUE INDEX i ON p (k); ALTER INDEX i SET (fillfactor = 50); ALTER TABLE p ADD PRIMARY KEY USING INDEX i;
         ALTER TABLE ONLY t ADD FOREIGN KEY (k) REFERENCES p NOT VALID, ADD CHECK (k > 5) NOT VALID""")
-    queries = (CONSTRAINTS, "TABLE t ORDER BY k", "SELECT relname, reloptions FROM pg_class WHERE relnamespace::regnamespace::text IN ('app', '_app_parts') ORDER BY 1")
+    queries = (CONSTRAINTS, "TABLE t ORDER BY k",
+               "SELECT relname, reloptions FROM pg_class WHERE relnamespace::regnamespace::text IN ('app', '_app_parts') ORDER BY 1")
     before = [ok(session, query) for query in queries]
     dump = server.run("pg_dump", "-n", "app", server.dsn(database)).stdout
     ok(session, "DROP SCHEMA app CASCADE")

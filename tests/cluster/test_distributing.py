@@ -338,7 +338,8 @@ def test_unlogged_table_and_generated_names(pair, kind):
     assert "logged" in pair.nodes[0].notices[0]
     pair.create("ALTER TABLE t ADD PRIMARY KEY (k), ADD CHECK (k > 0)")
     assert [pair.same(f"INSERT INTO t VALUES ({k})")[-1] for k in (0, 1)] == ["t_k_check1", "t_pkey1"]
-    assert not any(ok(node, "SELECT FROM pg_class WHERE relpersistence = 'u' AND relnamespace::regnamespace::text IN ('app', '_app_parts')") for node in pair.nodes)
+    unlogged = "SELECT FROM pg_class WHERE relpersistence = 'u' AND relnamespace::regnamespace::text IN ('app', '_app_parts')"
+    assert not any(ok(node, unlogged) for node in pair.nodes)
 
 
 @pytest.mark.slow

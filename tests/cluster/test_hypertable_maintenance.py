@@ -28,7 +28,8 @@ def owner(cluster):
 def test_sizes_cover_all_nodes(cluster, owner):
     ok(owner, "CREATE TABLE one AS TABLE m; CREATE TABLE r AS TABLE m; SELECT orochi.create_distributed_table('one', NULL), orochi.create_reference_table('r')")
     ok(owner, "VACUUM ANALYZE m, one, r")
-    parts = [int(cluster.scalar("SELECT sum(total_bytes) FROM orochi.local_shards('metered.m') s, orochi.chunks_detailed_size(s)", node=node)) for node in NODES]
+    parts = [int(cluster.scalar("SELECT sum(total_bytes) FROM orochi.local_shards('metered.m') s, orochi.chunks_detailed_size(s)", node=node))
+             for node in NODES]
     for node in NODES:
         assert cluster.scalar("SELECT orochi.hypertable_size('metered.m')", node=node) == str(sum(parts))
         assert [cluster.scalar(f"SELECT orochi.approximate_row_count('metered.{table}')", node=node) for table in ("m", "one", "r")] == ["100"] * 3

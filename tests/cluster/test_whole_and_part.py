@@ -159,7 +159,8 @@ def test_stable_function_in_a_simple_expression(pair, first, second, use):
     ok(first, f"""CREATE TABLE accounts AS SELECT i AS id, 100 AS balance FROM generate_series(1, 8) i;
         SELECT orochi.create_distributed_table('accounts', 'id', 4);
         CREATE FUNCTION assets() RETURNS bigint STABLE LANGUAGE plpgsql AS $$DECLARE cash bigint; BEGIN
-            SELECT sum(balance) INTO cash FROM accounts WHERE id <= 4; PERFORM pg_sleep(2); RETURN cash + (SELECT sum(balance) FROM accounts WHERE id > 4); END$$;
+            SELECT sum(balance) INTO cash FROM accounts WHERE id <= 4; PERFORM pg_sleep(2);
+            RETURN cash + (SELECT sum(balance) FROM accounts WHERE id > 4); END$$;
         CREATE PROCEDURE pass(value bigint, INOUT result bigint) LANGUAGE sql AS 'SELECT value';
         CREATE FUNCTION audit() RETURNS bigint LANGUAGE plpgsql AS $$DECLARE total bigint; BEGIN {use}; RETURN total; END$$""")
     with ThreadPoolExecutor() as pool:

@@ -75,7 +75,8 @@ def repack(nodes, session):
 
 
 def squeeze(_nodes, session):
-    for (name,) in ok(session, "SELECT relname FROM pg_class WHERE relnamespace::regnamespace::text IN ('public', '_public_parts') AND relkind = 'r' AND relname ~ '^t(_|$)'"):
+    tables = "SELECT relname FROM pg_class WHERE relnamespace::regnamespace::text IN ('public', '_public_parts') AND relkind = 'r' AND relname ~ '^t(_|$)'"
+    for (name,) in ok(session, tables):
         session.cursor().execute("SELECT squeeze.squeeze_table('public', %s, NULL, NULL, NULL)", (name,))
     write(session)
 

@@ -166,5 +166,5 @@ def test_restoring_without_orochi(installation, host, nodes):
         compare(host, TABLES)
         assert host.query("SELECT count(*) FROM pg_constraint WHERE contype = 'p' AND conrelid = ANY ('{indexed,sharded,history}'::regclass[])") == [("3",)]
         errors = {line.partition("ERROR:  ")[2] for line in shell(host, other_errors).stdout.splitlines()}
-        skipped = ("_daily_query", "daily", "_weekly_query", "weekly", "readings_id_at_idx")
-        assert errors == {f'relation "public.{name}" does not exist' for name in skipped}
+        skipped = ("_public_parts._daily_query", "public.daily", "_public_parts._weekly_query", "public.weekly", "public.readings_id_at_idx")
+        assert errors == {f'relation "{name}" does not exist' for name in skipped}

@@ -13,7 +13,8 @@ SCHEMA = """CREATE TABLE t (day int NOT NULL, tenant text, value int); SELECT or
     CREATE FUNCTION factor() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
     CREATE FUNCTION price(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN n * public.factor(); END';
     INSERT INTO t SELECT i, 'other', 1 FROM generate_series(0, 29) i;
-    CREATE MATERIALIZED VIEW sums WITH (orochi.continuous) AS SELECT orochi.time_bucket(10, day) AS bucket, tenant, sum(price(value)) FROM t GROUP BY 1, 2 WITH NO DATA"""
+    CREATE MATERIALIZED VIEW sums WITH (orochi.continuous) AS
+        SELECT orochi.time_bucket(10, day) AS bucket, tenant, sum(price(value)) FROM t GROUP BY 1, 2 WITH NO DATA"""
 REFRESH = "CALL orochi.refresh_continuous_aggregate('sums', NULL, NULL)"
 
 
@@ -40,7 +41,8 @@ def test_row_security_that_is_enabled_later(db):
 
 
 def test_salvage_respects_forced_row_security(db):
-    ok(db, """BEGIN; CREATE ROLE keeper; CREATE TABLE t USING columnar AS SELECT 1 AS n; ALTER TABLE t OWNER TO keeper, ENABLE ROW LEVEL SECURITY; SET ROLE keeper""")
+    ok(db, """BEGIN; CREATE ROLE keeper; CREATE TABLE t USING columnar AS SELECT 1 AS n;
+        ALTER TABLE t OWNER TO keeper, ENABLE ROW LEVEL SECURITY; SET ROLE keeper""")
     assert ok(db, "SELECT * FROM orochi.columnar_salvage(NULL::t)") == [("1",)]
     ok(db, "ALTER TABLE t FORCE ROW LEVEL SECURITY")
     assert perform(db, "SELECT * FROM orochi.columnar_salvage(NULL::t)").error[0] == "42501"

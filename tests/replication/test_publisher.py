@@ -118,7 +118,7 @@ def test_standby_refuses_to_skip_unpublished_changes(source, copies):
     if source.installation.major < 16:
         pytest.skip("standbys decode from PostgreSQL 16")
     source.query(f"CREATE TABLE t {COLUMNS} USING columnar")
-    copies.append(standby := source.replica(config={"hot_standby_feedback": "on"}))
+    copies.append(standby := source.replica(config={"hot_standby_feedback": "on", "orochi.log_unpublished_changes": "on"}))
     create_slot_on_standby(source, standby, "s")
     source.query(FILL.format(1, 100))
     source.wait_for_replay(standby)

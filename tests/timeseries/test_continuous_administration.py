@@ -29,8 +29,8 @@ def wait_for(session, query):
 @pytest.mark.slow(keep=1)
 @pytest.mark.parametrize("distribute", ["", DISTRIBUTE], ids=["local", "distributed"])
 def test_revoke_reaches_the_parts(cluster, server, database, distribute):
-    readable = f"""SELECT relname FROM pg_class WHERE relnamespace::regnamespace::text IN ('mirror', '_mirror_parts') AND relname ~ 'hourly' AND relkind IN ('r', 'p', 'v')
-        AND has_table_privilege('{ROLE}', oid, 'SELECT')"""
+    readable = f"""SELECT relname FROM pg_class WHERE relnamespace::regnamespace::text IN ('mirror', '_mirror_parts') AND relname ~ 'hourly'
+        AND relkind IN ('r', 'p', 'v') AND has_table_privilege('{ROLE}', oid, 'SELECT')"""
     with mirror(cluster, server.connect(database)) as both:
         first, second = both.nodes
         ok(first, f"SET search_path = mirror, orochi, _mirror_parts; {TABLE}; {distribute}; {FILL}")

@@ -47,7 +47,8 @@ def refresh(choices):
 
 def tier(choices):
     table, target = choices.choice(["m", "m", "hourly"]), choices.choice(["hot", "warm", "cold"])
-    return f"SET lock_timeout = 200; SELECT move_chunk_to_tier(c, '{target}') FROM (SELECT show_local_chunks('{table}') OFFSET {choices.randrange(4)} LIMIT 1) s (c)"
+    return f"""SET lock_timeout = 200;
+        SELECT move_chunk_to_tier(c, '{target}') FROM (SELECT show_local_chunks('{table}') OFFSET {choices.randrange(4)} LIMIT 1) s (c)"""
 
 
 def move(choices):
