@@ -476,7 +476,8 @@ def test_status(cluster, node):
     placed = same(cluster, "SELECT shard, node FROM orochi.shards ORDER BY 1")
     assert same(cluster, status) == [(shard, node, "active") for shard, node in placed]
     lost = next(shard for shard, node in placed if node == "2")
-    cluster.query(f"SELECT orochi_internal.run_here('ALTER TABLE t DETACH PARTITION t_shard_{lost}; DROP TABLE t_shard_{lost}', 'public')", node=2)
+    cluster.query(f"SELECT orochi_internal.run_here('ALTER TABLE t DETACH PARTITION t_shard_{lost}; DROP TABLE t_shard_{lost}', 'public, _public_parts')",
+                  node=2)
     assert same(cluster, status) == [(shard, node, "missing" if shard == lost else "active") for shard, node in placed]
     health = "SELECT status, object FROM orochi.health() WHERE \"check\" = 'distributed tables'"
     assert [cluster.query(health, node=number) for number in (1, 2, 3)] == [[("fail", f"public.t{where}")] for where in (" on node 2", "", " on node 2")]

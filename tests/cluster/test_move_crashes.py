@@ -131,7 +131,7 @@ def test_failover_during_a_move(installation):
 
 
 #: Uncommitted tables with the names of new shards hold up the copy.
-TAKE_NAMES = ";".join(f"CREATE TABLE entries_shard_{shard}{{suffix}} ()" for shard in range(3))
+TAKE_NAMES = ";".join(f"CREATE TABLE _public_parts.entries_shard_{shard}{{suffix}} ()" for shard in range(3))
 RESHARDINGS = [
     ("create_distributed_table_concurrently('accounts', 'id', 3, wait => false)", 3, {
         **STEPS, "capture": ("source", "SELECT FROM entries", "preparing"), "copy": ("target", TAKE_NAMES.format(suffix=""), "copying"),

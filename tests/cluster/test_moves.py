@@ -223,7 +223,10 @@ def test_constraints_triggers_privileges_and_vector_indexes(nodes, session):
     assert ok(session, "SELECT DISTINCT stamp FROM accounts") == [("1",)]
     assert nodes.scalar("SET enable_seqscan = off; SELECT id FROM accounts ORDER BY v <-> '[25,1]' LIMIT 1", node=target) == "25"
     assert nodes.scalar("SELECT count(*) FROM pg_indexes WHERE tablename = 'accounts_shard_0'", node=target) == "3"
-    assert nodes.scalar("SET ROLE tenant; SELECT count(*) FROM accounts_shard_0", node=target) == "0"
+    shard = "SELECT count(*) FROM accounts_shard_0"
+    assert nodes.scalar(f"SET ROLE tenant; {shard}", node=target) == nodes.scalar(shard, node=target) != "0"
+    ok(session, "ALTER POLICY everyone ON accounts USING (false)")
+    assert nodes.scalar(f"SET ROLE tenant; {shard}", node=target) == "0"
 
 
 @pytest.mark.slow
@@ -298,7 +301,7 @@ def test_cancel_timeout_and_failure(nodes, session):
         assert ok(session, "SELECT orochi.cancel_shard_moves()") == [("1",)]
         process.wait_until(lambda: state(session)[0] == "cancelled", 30, "the move is undone")
     call = f"SELECT orochi.move_shard('t', 0, {source % 3 + 1})"
-    nodes.query("SELECT orochi_internal.run_here('CREATE INDEX own ON t_shard_0 (n)', 'public')", node=source)
+    nodes.query("SELECT orochi_internal.run_here('CREATE INDEX own ON t_shard_0 (n)', '_public_parts')", node=source)
     assert perform(session, call).error[0] == "0A000" and "its own index" in state(session)[1]
     with closing(nodes.connect()) as reader:
         ok(reader, "BEGIN; TABLE t")

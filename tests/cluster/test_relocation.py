@@ -141,7 +141,7 @@ def test_add_node_and_drain(installation, copies):
             assert [state(nodes, 2, table) for table in "ts"] == before, call
         assert ok(session, "SELECT obj_description('s_shard_0'::regclass)") == [("travels",)]
         ok(session, "SELECT undrain_node(2)")
-        ok(session, "SELECT orochi_internal.run_here('ALTER TABLE s_shard_0 DISABLE TRIGGER always', 'aged')")
+        ok(session, "SELECT orochi_internal.run_here('ALTER TABLE s_shard_0 DISABLE TRIGGER always', '_aged_parts')")
         assert "enabled state differs" in str(perform(session, "SELECT move_shard('s', 0, 2)"))
 
 
