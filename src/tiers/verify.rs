@@ -45,7 +45,6 @@ fn verify_objects(
 }
 
 fn owned_tables() -> Vec<Oid> {
-    // Only chunks can be cold.
     for hypertable in label::relations(label::HYPERTABLE).into_iter().filter(|table| server::owns(*table)) {
         whole_table::require(hypertable, "verify_objects");
     }

@@ -7,10 +7,10 @@ use crate::pg::error::OrochiError;
 use crate::pg::node::Command;
 use crate::pg::pg_sys::Oid;
 use crate::pg::server::{discard, function_language};
+use crate::pg::session_state::CatalogCache;
 use crate::pg::statement::triggers::Trigger;
 use crate::pg::{LockMode, OpenRel, Rel};
 use pgrx::PgSqlErrorCode;
-use std::collections::BTreeSet;
 
 /// Call before a write runs on another node.
 pub fn check(table: Rel) -> Result<(), OrochiError> {
@@ -31,22 +31,25 @@ pub fn check(table: Rel) -> Result<(), OrochiError> {
 }
 
 /// Those of the triggers, and all that they may call.
-fn row_trigger_functions(table: Rel) -> BTreeSet<u32> {
-    let mut found = BTreeSet::new();
+fn row_trigger_functions(table: Rel) -> Vec<Oid> {
+    let mut found = Vec::new();
     for (trigger, _) in Trigger::per_row_of(table, &[Command::Insert, Command::Update, Command::Delete]) {
         if catalog::is_user_defined(trigger.tgfoid) {
-            found.insert(trigger.tgfoid.to_u32());
-            found.extend(Effects::of(trigger.tgfoid).callees.iter().map(|callee| callee.to_u32()));
+            found.push(trigger.tgfoid);
+            found.extend(&Effects::of(trigger.tgfoid).callees);
         }
     }
     found
 }
 
-fn temporary_relation_of(function: u32) -> Option<Oid> {
-    if function_language::is_compiled(function.into()) {
-        return None;
-    }
-    let names = Body::parse(function.into()).possible_relation_names();
-    let mut named = names.iter().flat_map(|name| lookup::relations_named(name));
-    named.find(|relation| lookup::is_own_temporary_schema(lookup::relation_schema(*relation)))
+fn temporary_relation_of(function: Oid) -> Option<Oid> {
+    thread_local!(static CACHE: CatalogCache<Option<Oid>> = const { CatalogCache::for_functions() });
+    CatalogCache::get(&CACHE, function, || {
+        if function_language::is_compiled(function) {
+            return None;
+        }
+        let names = Body::parse(function).possible_relation_names();
+        let mut named = names.iter().flat_map(|name| lookup::relations_named(name));
+        named.find(|relation| lookup::is_own_temporary_schema(lookup::relation_schema(*relation)))
+    })
 }

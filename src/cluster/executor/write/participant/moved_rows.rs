@@ -25,10 +25,13 @@ impl RowObserver for Marker {
 
 /// For any query that has started. `top` is its top node.
 pub fn attach(query: Ref<QueryDesc>, top: ExecNode) {
+    if Command::of(query.operation) != Command::Delete {
+        return;
+    }
     // SAFETY: the text of a query is null or terminated.
     let text = (!query.sourceText.is_null()).then(|| unsafe { CStr::from_ptr(query.sourceText) });
     let is_marked = text.is_some_and(|text| text.to_bytes().ends_with(COMMENT.as_bytes()));
-    if Command::of(query.operation) != Command::Delete || !is_marked {
+    if !is_marked {
         return;
     }
     let executor = top.executor();
